@@ -5,7 +5,6 @@
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> std::process::ExitCode {
-    henge::unstable::cli::shorten_purge_delay();
     #[cfg(henge_broken)]
     enable_mutant_from_env();
     #[cfg(henge_broken)]

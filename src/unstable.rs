@@ -282,7 +282,6 @@ pub mod gateway {
 
 #[cfg(feature = "cli")]
 pub mod cli {
-    pub use crate::cli::allocator::shorten_purge_delay;
     pub use crate::cli::load::redis::notifications::parse_notified_key;
     pub use crate::cli::load::redis::slots::parse_cluster_nodes;
     pub use crate::cli::load::redis::url::parse_redis_url;

@@ -1,13 +1,44 @@
-//! Peers stay within `--memory` under the large reads of native and HTTP clients.
+//! Peers stay within `--memory`, whatever their clients ask for.
+
+#[cfg(target_os = "linux")]
+mod loads;
+#[cfg(target_os = "linux")]
+mod walk;
 
 use crate::harness::budget::Budget;
 use crate::harness::http::{JSON, Request, Response, begin};
-use crate::harness::{Frontend, get};
+use crate::harness::{Cluster, Frontend, Peer, get, machine, until};
 use crate::negotiation::{call, client, frame};
 use henge::unstable::message::Reply;
 use henge::unstable::wire;
 
 const VALUE_BYTES: usize = 1_000_000;
+
+/// Peers with all frontends and the least `--memory`.
+async fn form(name: &str, count: usize) -> Cluster {
+    machine::reserve_a_core();
+    let cluster = Cluster::new(name, count).serving(&[Frontend::Http, Frontend::Resp, Frontend::Serial, Frontend::S3]);
+    cluster.flags(&["--memory", "128MiB", "--sync", "never"]).form_with(&["--partitions", "16"]).await
+}
+
+/// Waits until the clients that have left hold nothing in the ledger.
+async fn assert_buffers_return(peer: &Peer) {
+    until("the ledger is empty", async || {
+        let metrics = peer.http().metrics().await;
+        let mut balances =
+            metrics.lines().filter(|line| line.starts_with("henge_buffer_bytes{") && !line.contains("internal")).peekable();
+        (balances.peek().is_some() && balances.all(|line| line.ends_with(" 0"))).then_some(())
+    })
+    .await;
+}
+
+/// `logged` is the length of each peer's log before the load.
+fn assert_links_kept(cluster: &Cluster, logged: &[usize]) {
+    for (peer, start) in cluster.peers.iter().zip(logged) {
+        let log = peer.stderr();
+        assert!(!log[*start..].contains("closed a link") && !log.contains("panicked"), "{log}");
+    }
+}
 
 async fn with_large_value(name: &str) -> Budget {
     let budget = Budget::form(name, 1, &[]).await;

@@ -14,7 +14,7 @@ use henge::unstable::wire::{Hello, RefusalCode, Refused, Role, Versions, WireErr
 use tokio::net::TcpListener;
 use tokio::time::timeout;
 
-const CLIENT_HELLO: Hello = Hello { versions: Versions::OURS, has_secret: false, nonce: [7; 16], role: Role::Client };
+pub const CLIENT_HELLO: Hello = Hello { versions: Versions::OURS, has_secret: false, nonce: [7; 16], role: Role::Client };
 const ADVICE: &str =
     "runs a release before 0.7.0. Upgrade every peer to 0.7.0 first, or stop all peers and start them with this release";
 

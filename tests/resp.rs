@@ -74,7 +74,7 @@ mod servers;
 #[cfg(target_os = "linux")]
 mod slow_disk;
 #[cfg(target_os = "linux")]
-mod slow_readers;
+pub mod slow_readers;
 mod snapshots;
 mod sorted_sets;
 mod sorting;

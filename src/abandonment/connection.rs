@@ -41,11 +41,6 @@ impl ConnectionWatch {
         self.since_ms.store(self.interruptions.now_ms(), Relaxed);
     }
 
-    /// Records that a request waits for memory that other connections hold. They may keep it for longer than this client waits.
-    pub(crate) fn on_lack_of_memory(&self) {
-        self.has_lacked_memory.store(true, Relaxed);
-    }
-
     /// True if a pause, a cut or a lack of memory may have delayed the client's latest requests.
     #[inline]
     pub(crate) fn is_held_up(&self) -> bool {
@@ -97,6 +92,10 @@ impl Requester for ConnectionWatch {
             self.has_given_up.store(true, Relaxed);
         }
         has_given_up
+    }
+
+    fn on_lack_of_memory(&self) {
+        self.has_lacked_memory.store(true, Relaxed);
     }
 }
 

@@ -21,6 +21,9 @@ use std::sync::Arc;
 pub trait Requester: Debug + Send + Sync {
     /// True if its writes must no longer begin. It then stays true.
     fn has_given_up(&self) -> bool;
+
+    /// Records that a request waits for memory that other connections hold. They may keep it for longer than this client waits.
+    fn on_lack_of_memory(&self) {}
 }
 
 /// A [`Requester`] that a call carries into the peer.

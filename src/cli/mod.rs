@@ -1,6 +1,6 @@
 //! The command line: one file per command, each with its `Args` and `run`.
 
-pub(crate) mod allocator;
+mod allocator;
 mod backup;
 mod bench;
 mod build_profile;

@@ -20,16 +20,11 @@ impl Reexec {
 
     /// Restarts the peer. Returns only on failure.
     pub(super) fn exec(self) {
-        self.exec_with(RESTARTED, &std::process::id().to_string());
-    }
-
-    /// Replaces this process, keeping its arguments and setting one more variable. Returns only on failure.
-    pub(super) fn exec_with(self, variable: &str, value: &str) {
         // If an upgrade has removed the path, Linux can still execute the running image.
         for program in self.program.into_iter().chain(["/proc/self/exe".into()]) {
             let mut arguments = std::env::args_os();
             let name = arguments.next().unwrap_or_default();
-            let error = Command::new(&program).arg0(name).args(arguments).env(variable, value).exec();
+            let error = Command::new(&program).arg0(name).args(arguments).env(RESTARTED, std::process::id().to_string()).exec();
             tracing::warn!(%error, program = %program.display(), "cannot restart in place");
         }
     }

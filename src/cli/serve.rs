@@ -89,8 +89,7 @@ pub async fn run(args: Args, matches: &ArgMatches, global: &GlobalArgs) -> Resul
             "--memory is not below the cgroup's limit; the kernel may kill this process"
         );
     }
-    #[cfg(target_os = "linux")]
-    super::allocator::choose_page_size(config.memory_bytes);
+    super::allocator::fit_allocator(config.memory_bytes);
 
     config.stop_at_eof = args.stop_at_eof;
     if !is_restart() {
@@ -192,7 +191,7 @@ pub(super) fn prepare(options: &PeerOptions) -> Result<(Config, Vec<Gateway>), E
         http_advertise: http_advertise.transpose()?,
         frontend_threads: options.frontend_threads,
         zone_delay: options.zone_delay.filter(|ms| *ms > 0).map(Duration::from_millis),
-        owns_process: true,
+        collect_free_pages: Some(mimalloc::collect),
         ..Config::default()
     };
     Ok((config, gateways(options, client_token)?))

@@ -10,12 +10,6 @@ pub const HTTP_CONTEXT_CHARS_MAX: usize = 8_000;
 pub const HTTP_HEAD_DEADLINE_MS: u64 = 60_000;
 /// Timeout for a buffered request body, in milliseconds from the end of the head. Partial bodies hold memory.
 pub const HTTP_BODY_DEADLINE_MS: u64 = 30_000;
-/// Granularity of memory reservations for request bodies, in bytes. Memory is reserved as data arrives, not for the declared
-/// length. The first step is free, so small requests are never starved.
-pub const HTTP_BODY_BYTES_STEP: usize = 64 << 10;
-/// Memory budget for all request bodies beyond their first step, in bytes. When it is exhausted, larger bodies fail with
-/// `Overloaded`.
-pub const HTTP_BODIES_BYTES_MAX: usize = 128 << 20;
 /// Maximum entries per batch.
 pub const BATCH_ENTRIES_MAX: usize = 1_000;
 /// Maximum size of a batch request body, in bytes. Fits several maximum-size values.

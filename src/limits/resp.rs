@@ -27,9 +27,8 @@ pub const RESP_IN_FLIGHT_BYTES_MAX: usize = 16 << 20;
 pub const RESP_CONCURRENT_KEYS: usize = 64;
 /// Maximum size of an MGET or KEYS response, in bytes. Responses are buffered whole.
 pub const RESP_RESPONSE_BYTES_MAX: usize = 64 << 20;
-/// A client is disconnected if it takes nothing of a reply for this long (milliseconds), while that exceeds the buffer budget and
-/// others wait for its memory. Above a retransmission or a pause for garbage collection, and below the timeouts of those that wait.
-pub(crate) const RESP_OVERDRAFT_STALL_MS: u64 = 2_000;
+/// The most that the buffer budget of a Redis port can be, whatever `--memory` (bytes).
+pub(crate) const RESP_BUDGET_BYTES_MAX: usize = 512 << 20;
 /// Maximum length of a glob pattern, in bytes. Fits the longest key with every byte escaped.
 pub(crate) const RESP_PATTERN_BYTES_MAX: usize = 4 * super::KEY_BYTES_MAX;
 /// The table of LCS has a bit for each pair of bytes. This many take 16 MiB and a few milliseconds. Redis has as many by default.

@@ -1,7 +1,10 @@
 //! Limits of the server process: connections, buffers, file descriptors and memory.
 
-/// Unsent bytes on a peer link above which messages are dropped, so that a stuck peer cannot exhaust memory.
+/// A link whose member does not keep up is closed at this many unsent bytes, or at an eighth of `--memory`.
 pub const LINK_QUEUE_BYTES_MAX: usize = 64 << 20;
+/// A member keeps up with a long queue while it takes this many bytes of it within each [`LINK_PACE_MS`].
+pub(crate) const LINK_PACE_BYTES: u64 = 1 << 20;
+pub(crate) const LINK_PACE_MS: u64 = 1_000;
 /// Bulk frames cross a link in fragments of this size (bytes), and the kernel holds about as much unsent data. Other frames wait
 /// for both, which takes 5 ms at 100 Mbit/s.
 pub(crate) const FRAGMENT_BYTES: usize = 32 << 10;
@@ -42,12 +45,19 @@ pub const REDIAL_MS_MAX: u64 = 1_000;
 pub const REVERSE_DIAL_DELAY_MS: u64 = 3_000;
 /// Timeout from a frame's first byte to its last (milliseconds). Partial frames hold memory.
 pub const FRAME_DEADLINE_MS: u64 = 30_000;
-/// Partial client frames below this size (bytes) are exempt from backpressure. Across all connections they total at most 256 MiB.
+/// A Redis connection may hold this much however full the buffers are (bytes).
 pub const PARTIAL_FRAME_BYTES_EXEMPT: usize = 64 << 10;
-/// Total size of partial client frames (bytes) above which large frames wait until others complete or are abandoned.
-pub const PARTIAL_FRAMES_BYTES_MAX: usize = 256 << 20;
-/// Total size of unsent responses (bytes) above which reading pauses on every client connection that has any.
-pub const UNSENT_BYTES_MAX: usize = 512 << 20;
+/// A request or response up to this size fits the memory that each connection has anyway, and needs no charge (bytes).
+pub(crate) const FREE_BUFFER_BYTES_MAX: usize = 8 << 10;
+/// Buffers up to this size have classes of their own in the ledger, so that they never wait behind large ones (bytes).
+pub(crate) const SMALL_BUFFER_BYTES_MAX: usize = 128 << 10;
+/// A request takes this multiple of its size until it is answered: once as it has arrived, and once as the entry that is stored.
+pub(crate) const REQUEST_COPIES: usize = 2;
+/// The longest wait for buffers (milliseconds). Readers that have paused are disconnected within half of it.
+pub(crate) const BUFFER_WAIT_MS_MAX: u64 = 2 * DRAIN_DEADLINE_MS;
+/// A client that pauses for this long in a request, or in a Redis reply above the budget, is disconnected if others wait for its
+/// memory (milliseconds). Above a retransmission or a pause for garbage collection, and below the timeouts of those that wait.
+pub(crate) const STALL_MS: u64 = 2_000;
 /// File descriptors reserved for the WAL and the process itself, out of the system limit.
 pub const FILE_DESCRIPTORS_RESERVED: u64 = 256;
 /// In-flight requests per client connection above which reading pauses. Fits deep pipelines.
@@ -57,6 +67,8 @@ pub const CLIENT_PAUSE_BYTES: usize = 4 << 20;
 /// A read is large from this cost on, which is about its bytes, or a quarter of them for a plain value. A full pipeline of smaller
 /// ones fits the buffers of its connection.
 pub(crate) const LARGE_READ_COST_MIN: usize = 32 << 10;
+/// From this cost on, a read reserves the memory of its reply.
+pub(crate) const RESERVED_READ_COST_MIN: usize = FREE_BUFFER_BYTES_MAX / REPLY_BYTES_PER_COST;
 /// The large replies for which a connection reads ahead (bytes). Without that, each would cost a round trip between peers.
 pub(crate) const REPLY_WINDOW_BYTES: usize = 8 << 20;
 /// The large replies to forwarded reads take up to 1/n of the memory limit on an owner's links, and as much while they wait for the
@@ -75,22 +87,7 @@ pub const MEMORY_PERCENT_OF_CGROUP: u64 = 75;
 pub const MEMORY_BYTES_MIN: u64 = 128 << 20;
 /// Below this memory limit, the headroom does not cover the allocator's defaults (bytes).
 #[cfg(feature = "server")]
-pub(crate) const SMALL_MEMORY_BYTES: u64 = 512 << 20;
-/// Below this one, it does not cover any pages that the allocator keeps after they have been freed (bytes).
-#[cfg(feature = "server")]
-const TINY_MEMORY_BYTES: u64 = 256 << 20;
-
-/// How long the allocator of a small peer keeps free pages (milliseconds). With its default of a second, a burst of large values
-/// leaves 30 MiB or more resident beside the buffers in use. With none, a download takes new pages for each of its chunks.
-#[cfg(feature = "server")]
-pub(crate) fn purge_delay_ms(memory_bytes: u64) -> Option<u64> {
-    match memory_bytes {
-        ..TINY_MEMORY_BYTES => Some(0),
-        TINY_MEMORY_BYTES..SMALL_MEMORY_BYTES => Some(10),
-        _ => None,
-    }
-}
-
+pub(crate) const SMALL_MEMORY_BYTES: usize = 512 << 20;
 /// Approximate memory use with no keys or connections (bytes): code, stacks and initial buffers.
 pub const MEMORY_BYTES_BASELINE: usize = 24 << 20;
 /// Further memory that a peer with a cache sets aside (bytes). Such a peer is always full, so it has no cached records to give up for

@@ -387,13 +387,13 @@ impl Peer {
         self.requests.is_overloaded(&self.replica)
     }
 
-    /// The cost of a call if it is a [large read](request::large_read), in bytes. This may leave a WAL write to take.
+    /// The [cost](request::large_read) of what a call reads; `None` if that is too little to reserve. This may leave a WAL write to take.
     #[inline]
-    pub(crate) fn large_read_cost(&mut self, call: &Call) -> Option<usize> {
+    pub(crate) fn read_cost(&mut self, call: &Call) -> Option<usize> {
         if let Call::Channels(call) = call {
             return request::large_read::cost_of_channel_call(call, self.channels.stats().memory_bytes);
         }
-        request::large_read::large_read_cost(&self.env.cluster, &mut self.replica, call)
+        request::large_read::read_cost(&self.env.cluster, &mut self.replica, call)
     }
 
     /// The id, the cost and the deadline (monotonic milliseconds) of a large read that another peer forwards in this message.

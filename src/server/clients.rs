@@ -6,13 +6,14 @@ use super::backlog::Backlog;
 use super::browser::Browser;
 use super::connection::Connection;
 use super::driver::{Driver, NATIVE, SharedDriver};
-use super::frontends::yield_to_eviction;
+use super::frontends::{yield_to_eviction, yield_to_links};
 use super::handshake::{Established, write_refused};
 use super::imports::check_import;
+use super::ledger::Class;
 use super::reader::FrameReader;
 use super::requester::{on_behalf_of, watch_connection};
 use super::streams::{Transfer, serve_stream};
-use crate::abandonment::ConnectionWatch;
+use crate::abandonment::{ConnectionWatch, Requester};
 use crate::auth::{AccessRequest, Action};
 use crate::limits;
 use crate::message::browse::BrowseRequest;
@@ -133,8 +134,25 @@ async fn serve_requests(driver: &SharedDriver, reader: &mut FrameReader, connect
         match submit_frames(driver, reader, client, std::mem::take(&mut has_waited)) {
             NextAction::Read => {
                 yield_to_eviction(driver).await;
-                if !reader.read(connection).await {
+                let has_yielded = yield_to_links(driver).await;
+                if !reader.read(connection).await || ((has_yielded || reader.has_waited()) && has_left(client.watch)) {
                     break;
+                }
+            }
+            NextAction::WaitForRoom { id, call, class, bytes } => {
+                let ledger = driver.borrow().ledger.clone();
+                let taken = ledger.take(class, bytes).await;
+                if has_left(client.watch) {
+                    break;
+                }
+
+                let mut driver = driver.borrow_mut();
+                match taken {
+                    Ok(charge) => {
+                        driver.keep_charge(client.id, id, charge);
+                        driver.on_client_call(client.id, client.watch, id, *call);
+                    }
+                    Err(error) => driver.answer(client.id, id, call.fail(error.into())),
                 }
             }
             NextAction::Yield => tokio::task::yield_now().await,
@@ -170,6 +188,7 @@ async fn serve_requests(driver: &SharedDriver, reader: &mut FrameReader, connect
                     Ok(admitted) => {
                         let call = Call::Transaction(append.into_transaction(admitted));
                         driver.count_call(client.id, &call, frame_bytes);
+                        driver.charge_request(client.id, id, &call, frame_bytes);
                         driver.on_client_call(client.id, client.watch, id, call);
                     }
                     Err(failure) => driver.answer(client.id, id, Response::Transaction(Err(failure))),
@@ -182,6 +201,12 @@ async fn serve_requests(driver: &SharedDriver, reader: &mut FrameReader, connect
     Ending::Closed
 }
 
+/// True if the client has given up while its request waited for memory.
+fn has_left(watch: &ConnectionWatch) -> bool {
+    watch.on_lack_of_memory();
+    watch.has_given_up()
+}
+
 /// A reader task's next action after submitting a batch.
 enum NextAction {
     /// Read more from the socket.
@@ -192,6 +217,8 @@ enum NextAction {
     Wait,
     /// Pause because the peer is overloaded. Rejecting immediately would only add load through retries.
     Backoff,
+    /// Submit the call with this ID once the ledger has room for its reply.
+    WaitForRoom { id: u64, call: Box<Call>, class: Class, bytes: usize },
     /// Hand the connection to the stream with this request ID.
     Stream(Box<LocalClient>, u64, Transfer),
     /// Answer the request with this ID, which may wait for other members.
@@ -243,7 +270,12 @@ fn submit_request(driver: &mut Driver, frame: &Frame, client: Client<'_>) -> Opt
     let Client { id: client, principal, watch } = client;
     let submit = |driver: &mut Driver, call| {
         driver.count_call(client, &call, frame.bytes().len());
+        driver.charge_request(client, frame.id(), &call, frame.bytes().len());
+        if let Err((class, bytes)) = driver.reserve_reply(client, frame.id(), &call) {
+            return Some(NextAction::WaitForRoom { id: frame.id(), call: Box::new(call), class, bytes });
+        }
         driver.on_client_call(client, watch, frame.id(), call);
+        None
     };
 
     if frame.kind() == ExtensionKind::Transaction as u8 {
@@ -255,12 +287,12 @@ fn submit_request(driver: &mut Driver, frame: &Frame, client: Client<'_>) -> Opt
                 }
                 Err(denied) => driver.answer(client, frame.id(), Response::Transaction(Err(denied))),
             },
-            Ok(Err(transaction)) => submit(driver, Call::Transaction(transaction)),
+            Ok(Err(transaction)) => return submit(driver, Call::Transaction(transaction)),
             Err(error) => driver.answer(client, frame.id(), Response::Transaction(Err(bad_request(error)))),
         }
     } else if frame.kind() == ExtensionKind::AdminRequest as u8 {
         match decode_admin_request(frame) {
-            Ok(request) => submit(driver, Call::Admin(Box::new(request))),
+            Ok(request) => return submit(driver, Call::Admin(Box::new(request))),
             Err(error) => driver.fail_request(client, frame.id(), bad_request(error)),
         }
     } else if frame.kind() == ExtensionKind::BrowseRequest as u8 {
@@ -271,13 +303,14 @@ fn submit_request(driver: &mut Driver, frame: &Frame, client: Client<'_>) -> Opt
     } else if frame.kind() == ExtensionKind::ReverseList as u8 {
         match decode_reverse_list(frame) {
             Ok(list) => {
-                submit(driver, Call::Request(Request::Scan { list, delimiter: Bytes::new(), direction: Direction::Reverse }))
+                let scan = Request::Scan { list, delimiter: Bytes::new(), direction: Direction::Reverse };
+                return submit(driver, Call::Request(scan));
             }
             Err(error) => driver.fail_request(client, frame.id(), bad_request(error)),
         }
     } else if frame.kind() == ExtensionKind::ChangesRequest as u8 {
         match decode_changes_request(frame) {
-            Ok(request) => submit(driver, Call::Changes(Box::new(request))),
+            Ok(request) => return submit(driver, Call::Changes(Box::new(request))),
             Err(error) => driver.answer(client, frame.id(), Response::Changes(Box::new(Err(bad_request(error))))),
         }
     } else if frame.kind() == ExtensionKind::Slow as u8 {
@@ -287,7 +320,7 @@ fn submit_request(driver: &mut Driver, frame: &Frame, client: Client<'_>) -> Opt
         }
     } else {
         match decode_request(frame) {
-            Ok(request) => submit(driver, Call::Request(request)),
+            Ok(request) => return submit(driver, Call::Request(request)),
             Err(error) => match error.failure() {
                 Some(failure) => driver.fail_request(client, frame.id(), failure),
                 None => return Some(NextAction::Close(error)),

@@ -1,5 +1,6 @@
 //! The way back from the peer to the ports: the address of each response, and the completions that wait for the next flush.
 
+use super::ledger::Charge;
 use super::port::{Admitted, Completion, Port};
 use super::requester::BatchRequesters;
 use crate::abandonment::SharedRequester;
@@ -74,6 +75,11 @@ impl Completions {
         if let Some(Recipient(port)) = Recipient::of(to) {
             self.ports[usize::from(port)].unsent.push((to.request, Completion::Partial(running)));
         }
+    }
+
+    /// Lets a call's port keep a charge until the caller has taken the response.
+    pub(super) fn push_charge(&mut self, Recipient(port): Recipient, request: u64, charge: Charge) {
+        self.ports[usize::from(port)].unsent.push((request, Completion::Charged(Box::new(charge))));
     }
 
     /// Returns a call that has not begun to its port.

@@ -1,6 +1,7 @@
 //! Server configuration and errors.
 
 use super::S3Credentials;
+use super::resident::CollectFreePages;
 use super::workers::{available_cores, default_frontend_threads};
 use crate::auth::Token;
 use crate::limits::{FRONTEND_THREADS_MAX, OBJECT_LEASE_MS, OBJECT_LEASE_MS_MAX, OBJECT_LEASE_MS_MIN};
@@ -92,8 +93,8 @@ pub(crate) struct Config {
     pub eviction: EvictionPolicy,
     /// For experiments: how long the frames on links from other zones are held back.
     pub zone_delay: Option<Duration>,
-    /// True if the process runs nothing but this peer. Only then is its resident size a reason to refuse writes.
-    pub owns_process: bool,
+    /// Present if the process runs nothing but this peer. Only then is its resident size a reason to refuse writes.
+    pub collect_free_pages: Option<CollectFreePages>,
     /// Receives the advertised address before `ready` is called. With port 0 it is not known in advance.
     pub advertised: Arc<OnceLock<String>>,
 }

@@ -1,6 +1,7 @@
 //! The write half of a connection: send queue and backpressure.
 
 use super::driver::Signals;
+use super::ledger::Charge;
 use crate::limits;
 use crate::link::BulkQueue;
 use crate::transport::Writer;
@@ -13,42 +14,6 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::sync::Notify;
-
-/// A byte count shared by several connections, with a soft limit.
-#[derive(Clone)]
-pub(super) struct BufferBudget {
-    bytes: Rc<Cell<usize>>,
-    bytes_max: usize,
-}
-
-impl Default for BufferBudget {
-    fn default() -> BufferBudget {
-        BufferBudget::with_limit(usize::MAX)
-    }
-}
-
-impl BufferBudget {
-    /// Starts at zero. Above `bytes_max`, connections that hold buffered bytes must wait.
-    pub(super) fn with_limit(bytes_max: usize) -> BufferBudget {
-        BufferBudget { bytes: Rc::default(), bytes_max }
-    }
-
-    pub(super) fn bytes(&self) -> usize {
-        self.bytes.get()
-    }
-
-    pub(super) fn is_exceeded(&self) -> bool {
-        self.bytes() > self.bytes_max
-    }
-
-    pub(super) fn add(&self, bytes: usize) {
-        self.bytes.set(self.bytes() + bytes);
-    }
-
-    pub(super) fn subtract(&self, bytes: usize) {
-        self.bytes.set(self.bytes() - bytes);
-    }
-}
 
 /// The front of a long send queue, in pieces. One buffer would be copied whenever it grows, and so take twice the memory.
 #[derive(Default)]
@@ -82,14 +47,14 @@ pub(super) struct Connection {
     earlier: RefCell<Pieces>,
     /// The batch frame at the end of the queue, until any of the queue is written.
     batch: Cell<OpenBatch>,
-    /// Only links use it, so it does not count towards `budget`.
+    /// Only links use it.
     bulk: RefCell<BulkQueue>,
     /// The size of the largest frame since the queues were last empty.
     largest_frame: Cell<usize>,
     /// When the queue was last long. `None` if a large buffer is freed at once.
     last_burst: Cell<Option<Instant>>,
-    /// Unsent bytes of all connections that share this bound.
-    budget: BufferBudget,
+    /// The unsent bytes of a client. The driver charges those of the links together.
+    charge: Option<Charge>,
     /// Whether the connection is in the flusher's list.
     flush_scheduled: Cell<bool>,
     /// A write would have blocked, so a dedicated task is draining the queue.
@@ -105,7 +70,7 @@ pub(super) struct Connection {
 }
 
 impl Connection {
-    pub(super) fn new(address: String, socket: Writer, budget: BufferBudget) -> Rc<Connection> {
+    pub(super) fn new(address: String, socket: Writer, charge: Option<Charge>) -> Rc<Connection> {
         Rc::new(Connection {
             address,
             socket: Arc::new(socket),
@@ -115,7 +80,7 @@ impl Connection {
             bulk: RefCell::default(),
             largest_frame: Cell::new(0),
             last_burst: Cell::new(None),
-            budget,
+            charge,
             flush_scheduled: Cell::new(false),
             blocked: Cell::new(false),
             closed: Cell::new(false),
@@ -150,7 +115,9 @@ impl Connection {
 
         let before = queue.len();
         encode(&mut queue);
-        self.budget.add(queue.len() - before);
+        if let Some(charge) = &self.charge {
+            charge.add(queue.len() - before);
+        }
         self.largest_frame.update(|largest| largest.max(queue.len() - before));
         !self.flush_scheduled.replace(true)
     }
@@ -227,10 +194,7 @@ impl Connection {
         let mut earlier = self.earlier.borrow_mut();
         let mut bulk = self.bulk.borrow_mut();
         loop {
-            let before = queue.len();
             bulk.refill(&mut queue);
-            self.budget.add(queue.len() - before);
-
             let next = earlier.buffers.front().unwrap_or(&queue);
             if next.is_empty() {
                 break;
@@ -245,7 +209,7 @@ impl Connection {
                     }
                     self.written_bytes.update(|bytes| bytes + written as u64);
                     bulk.on_written(written);
-                    self.budget.subtract(written);
+                    self.release(written);
                 }
                 Err(error) if error.kind() == ErrorKind::WouldBlock => return false,
                 Err(error) => {
@@ -267,11 +231,17 @@ impl Connection {
     /// Closes the connection. Its reader task then exits and deregisters it from the driver.
     pub(super) fn close(&self) {
         self.closed.set(true);
-        self.budget.subtract(self.urgent_bytes());
+        self.release(self.urgent_bytes());
         self.queue.take();
         self.earlier.take();
         self.bulk.take();
         self.wake.notify_one();
+    }
+
+    fn release(&self, bytes: usize) {
+        if let Some(charge) = &self.charge {
+            charge.release(bytes);
+        }
     }
 
     pub(super) fn is_closed(&self) -> bool {
@@ -367,6 +337,7 @@ async fn drain(connection: Rc<Connection>) {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::server::{Class, Ledger};
     use crate::transport::Socket;
     use tokio::io::AsyncReadExt;
     use tokio::net::{TcpListener, TcpStream};
@@ -375,7 +346,7 @@ mod tests {
         let address = listener.local_addr().expect("the listener has an address");
         let (socket, accepted) = tokio::join!(TcpStream::connect(address), listener.accept());
         accepted.expect("accept succeeds");
-        Connection::new(address.to_string(), Socket::plaintext(socket.expect("connect succeeds")).writer, BufferBudget::default())
+        Connection::new(address.to_string(), Socket::plaintext(socket.expect("connect succeeds")).writer, None)
     }
 
     #[tokio::test]
@@ -383,8 +354,9 @@ mod tests {
         const FRAME_BYTES: usize = 900_000;
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let (socket, accepted) = tokio::join!(TcpStream::connect(listener.local_addr().unwrap()), listener.accept());
-        let budget = BufferBudget::default();
-        let connection = Connection::new(String::new(), Socket::plaintext(socket.unwrap()).writer, budget.clone());
+        let ledger = Ledger::new(1 << 30);
+        let connection =
+            Connection::new(String::new(), Socket::plaintext(socket.unwrap()).writer, Some(ledger.charge(Class::Native, 0)));
 
         let frames = Vec::from_iter((0..20).map(|number| vec![number; FRAME_BYTES]));
         for frame in &frames {
@@ -392,13 +364,13 @@ mod tests {
             assert!(connection.queue.borrow().len() < PIECE_BYTES + FRAME_BYTES);
         }
         let expected = frames.concat();
-        assert_eq!([connection.queued_bytes(), budget.bytes()], [expected.len(); 2]);
+        assert_eq!([connection.queued_bytes(), ledger.total()], [expected.len(); 2]);
 
         let (mut remote, _) = accepted.unwrap();
         let mut received = vec![0; expected.len()];
         let ((), read) = tokio::join!(drain(connection.clone()), remote.read_exact(&mut received));
         assert!(read.is_ok() && received == expected);
-        assert_eq!([connection.queued_bytes(), budget.bytes()], [0; 2]);
+        assert_eq!([connection.queued_bytes(), ledger.total()], [0; 2]);
     }
 
     #[tokio::test]

@@ -3,6 +3,7 @@
 use super::access::Access;
 use super::completions::{Completions, Recipient};
 use super::driver::{Driver, SharedDriver};
+use super::ledger::Class;
 use super::lifecycle::Lifecycle;
 use super::local_client::LocalClient;
 use super::mailboxes::Mailboxes;
@@ -10,12 +11,12 @@ use super::monitor::Monitor;
 use super::objects::Objects;
 use super::port::{Admitted, Batch, Port, Query, Work};
 use super::workers::Worker;
-use crate::limits;
+use crate::limits::{self, LARGE_READ_COST_MIN, REPLY_BYTES_PER_COST, scan_working_bytes};
+use crate::message::Request;
 use crate::ops::redis::SerialUsage;
 use crate::peer::{Call, Event, Origin};
 use std::future::poll_fn;
 use std::sync::Arc;
-use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 use tokio::task::spawn_local;
 
@@ -42,18 +43,17 @@ impl Drop for Calls {
 }
 
 impl Frontends {
-    /// `port` is that of the core's thread. `bytes_max` is the connection memory limit per frontend, in bytes.
+    /// `port` is that of the core's thread.
     pub(super) fn new(
         port: Arc<Port>,
         workers: Arc<[Worker]>,
-        bytes_max: usize,
         lifecycle: Lifecycle,
         objects: Objects,
         access: Arc<Access>,
     ) -> Frontends {
         let others = workers.iter().map(|worker| worker.port.clone()).filter(|other| !Arc::ptr_eq(other, &port));
         let completions = Completions::new(std::iter::once(port.clone()).chain(others));
-        let template = LocalClient::new(port, lifecycle.watch(), objects.clone(), access.clone(), workers, bytes_max);
+        let template = LocalClient::new(port, lifecycle.watch(), objects.clone(), access.clone(), workers);
         Frontends { completions, lifecycle, objects, access, template, registered: Vec::new(), disconnects: 0 }
     }
 
@@ -94,12 +94,6 @@ impl Frontends {
     /// True if there are serial databases, and they take the memory that is free instead of a fixed part.
     pub(super) fn is_serial_memory_shared(&self) -> bool {
         self.template.serial_databases().is_some_and(|databases| databases.settings.shared_peer_bytes.is_some())
-    }
-
-    /// The memory of the commands, replies, messages and scripts that the frontends hold.
-    pub(super) fn buffered_bytes(&self) -> usize {
-        let connections: usize = self.registered.iter().map(|client| client.buffered_bytes().load(Relaxed)).sum();
-        connections + self.mailboxes().bytes() + self.monitor().scripts.grants.needed_bytes()
     }
 
     pub(super) fn access(&self) -> &Arc<Access> {
@@ -153,6 +147,11 @@ async fn serve_port(driver: SharedDriver, index: u8, calls: Calls) {
         if !batch.calls.is_empty() {
             yield_to_log(&driver, &mut backlog_since).await;
         }
+        let is_congested = driver.borrow().has_congested_link;
+        if is_congested && batch.calls.iter().any(|call| call.work.is_write()) {
+            port.on_lack_of_memory();
+            yield_to_links(&driver).await;
+        }
 
         let mut requests = 0;
         for call in batch.calls.drain(..) {
@@ -191,6 +190,20 @@ pub(super) async fn yield_to_eviction(driver: &SharedDriver) {
     }
 }
 
+/// Backpressure: clients that write faster than a link carries their writes wait, instead of overflowing it. True if it has waited.
+pub(super) async fn yield_to_links(driver: &SharedDriver) -> bool {
+    const PAUSE: Duration = Duration::from_millis(2);
+
+    let is_congested = || driver.borrow().has_congested_link;
+    let waits = is_congested();
+    while is_congested() {
+        Box::pin(tokio::time::sleep(PAUSE)).await;
+        // A link that has stopped causes no flush by itself.
+        driver.borrow().signals.request_flush();
+    }
+    waits
+}
+
 /// Backpressure: clients that write faster than the disk wait, instead of being refused. `since` is when the backlog became high.
 ///
 /// A disk that has stalled delays calls only once. After that they are admitted, and get a quick refusal if the backlog is full.
@@ -214,17 +227,20 @@ fn admit(driver: &mut Driver, port: u8, Admitted { id, frontend, work }: Admitte
         // The peer may notice a long pause meanwhile. The calls from before it must not run then.
         _ if driver.frontends.disconnects != disconnects => return 0,
         // The caller of a write may hold its lock, and then must not wait.
-        Work::Call(call)
-            if !call.is_write()
-                && let Some(cost) = large_read_cost(driver, &call) =>
-        {
-            return defer(driver, port, Admitted { id, frontend, work: Work::LargeRead(call, cost) });
+        Work::Call(call) if !call.is_write() => match reserve(driver, Recipient(port), id, call) {
+            Ok(call) => (Recipient(port).origin(id), *call),
+            Err(work) => return defer(driver, port, Admitted { id, frontend, work }),
+        },
+        Work::LargeRead(call, cost) | Work::Listing(call, cost) => {
+            let charge = driver.ledger.charge(Class::Reads, REPLY_BYTES_PER_COST * cost as usize);
+            driver.frontends.completions.push_charge(Recipient(port), id, charge);
+            (Recipient(port).origin(id), *call)
         }
-        Work::Call(call) | Work::LargeRead(call, _) | Work::LargeWrite(call, _) => (Recipient(port).origin(id), *call),
+        Work::Call(call) | Work::LargeWrite(call, _) => (Recipient(port).origin(id), *call),
         Work::Objects(call) => (Origin { client: Origin::OBJECTS_CLIENT, request: id }, *call),
         Work::Locked(call) => {
             let call = Call::Locked(call);
-            if let Some(cost) = large_read_cost(driver, &call) {
+            if let Some(cost) = read_cost(driver, &call).filter(|cost| *cost as usize >= LARGE_READ_COST_MIN) {
                 return defer(driver, port, Admitted { id, frontend, work: Work::LargeWrite(Box::new(call), cost) });
             }
             (Recipient(port).origin(id), call)
@@ -234,6 +250,25 @@ fn admit(driver: &mut Driver, port: u8, Admitted { id, frontend, work }: Admitte
     let weight = call.weight();
     driver.admit(from, frontend, call);
     weight
+}
+
+/// Takes the memory of a read or a scan, until its caller has the response. The error is the work that must wait for its turn.
+#[inline]
+fn reserve(driver: &mut Driver, port: Recipient, id: u64, call: Box<Call>) -> Result<Box<Call>, Work> {
+    let (bytes, into_work): (usize, fn(Box<Call>, u32) -> Work) = match &*call {
+        Call::Request(Request::Scan { list, .. }) => (scan_working_bytes(list.limit as usize), Work::Listing),
+        _ => match read_cost(driver, &call) {
+            None => return Ok(call),
+            Some(cost) if cost as usize >= LARGE_READ_COST_MIN => return Err(Work::LargeRead(call, cost)),
+            Some(cost) => (REPLY_BYTES_PER_COST * cost as usize, Work::LargeRead),
+        },
+    };
+
+    match driver.ledger.try_take(Class::Reads, bytes) {
+        Some(charge) => driver.frontends.completions.push_charge(port, id, charge),
+        None => return Err(into_work(call, (bytes / REPLY_BYTES_PER_COST) as u32)),
+    }
+    Ok(call)
 }
 
 /// Hands a call back to its port. Returns its number of requests.
@@ -246,9 +281,9 @@ fn defer(driver: &mut Driver, port: u8, call: Admitted) -> usize {
 
 /// `None` also if the call is about to be refused.
 #[inline]
-fn large_read_cost(driver: &mut Driver, call: &Call) -> Option<u32> {
+fn read_cost(driver: &mut Driver, call: &Call) -> Option<u32> {
     driver.check_admission().ok()?;
-    driver.peer.large_read_cost(call).map(|cost| u32::try_from(cost).unwrap_or(u32::MAX))
+    driver.peer.read_cost(call).map(|cost| u32::try_from(cost).unwrap_or(u32::MAX))
 }
 
 /// The caller may have stopped waiting.

@@ -3,8 +3,9 @@
 //! Input that precedes the sender's authentication can only fail its own connection. That includes refusals.
 
 use super::access::{Access, Evidence, Principal};
-use super::connection::{BufferBudget, Connection};
+use super::connection::Connection;
 use super::driver::SharedDriver;
+use super::ledger::{Charge, Class};
 use super::reader::FrameReader;
 use crate::auth::Action;
 use crate::limits;
@@ -125,10 +126,9 @@ pub(super) async fn accept(
     let mut handshake = Handshake::new(socket.ok()?, false);
     match timeout_at(deadline, handshake.accept(driver, credentials)).await {
         Ok(Ok(client @ Caller::Client(_))) => {
-            let unsent = driver.borrow().unsent.clone();
-            let partial_frames = driver.borrow().partial_frames.clone();
-            let mut established = handshake.finish(address, unsent);
-            established.reader.restrict(limits::REQUEST_FRAME_BYTES_MAX, partial_frames);
+            let ledger = driver.borrow().ledger.clone();
+            let mut established = handshake.finish(address, Some(ledger.charge(Class::Native, 0)));
+            established.reader.restrict(limits::REQUEST_FRAME_BYTES_MAX, ledger);
             return Some((client, established));
         }
         Ok(Ok(peer)) => return Some((peer, handshake.into_link(address))),
@@ -201,7 +201,7 @@ pub(super) async fn identify(address: &str, credentials: &Credentials) -> Result
 pub(super) async fn dial_as_client(address: &str, credentials: &Credentials) -> Result<(NodeIdentity, Established), ConnectError> {
     let ours = Hello { versions: Versions::OURS, has_secret: credentials.has_secret(), nonce: rand::random(), role: Role::Client };
     match connect(address, &ours, credentials).await? {
-        (handshake, Ok(remote)) => Ok((remote, handshake.finish(address.to_string(), BufferBudget::default()))),
+        (handshake, Ok(remote)) => Ok((remote, handshake.finish(address.to_string(), None))),
         (handshake, Err(error)) => Err(handshake.fail(error).await),
     }
 }
@@ -380,14 +380,14 @@ impl Handshake {
     fn into_link(self, address: String) -> Established {
         tcp::limit_retransmission(self.socket.tcp());
         tcp::limit_unsent(self.socket.tcp(), limits::FRAGMENT_BYTES);
-        self.finish(address, BufferBudget::default())
+        self.finish(address, None)
     }
 
-    fn finish(self, address: String, budget: BufferBudget) -> Established {
+    fn finish(self, address: String, unsent: Option<Charge>) -> Established {
         let Socket { reader, writer } = self.socket;
         Established {
             reader: FrameReader::new(reader, self.inbox),
-            connection: Connection::new(address, writer, budget),
+            connection: Connection::new(address, writer, unsent),
             protocol: self.protocol,
         }
     }

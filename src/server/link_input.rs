@@ -89,7 +89,6 @@ mod tests {
     use super::*;
     use crate::limits::FRAME_BYTES_MAX;
     use crate::message::Request;
-    use crate::server::connection::BufferBudget;
     use crate::transport::Socket;
     use crate::wire::{encode_request, take_frame};
     use bytes::BytesMut;
@@ -128,7 +127,7 @@ mod tests {
             let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
             let (sender, accepted) = tokio::join!(TcpStream::connect(listener.local_addr().unwrap()), listener.accept());
             let Socket { reader, writer } = Socket::plaintext(accepted.unwrap().0);
-            let connection = Connection::new(String::new(), writer, BufferBudget::default());
+            let connection = Connection::new(String::new(), writer, None);
             let mut input = LinkInput::new(FrameReader::new(reader, BytesMut::new()));
             input.set_delay(DELAY, bytes_max);
             let sent: Vec<u8> = (0..1_000).flat_map(|id| frame(id).bytes().to_vec()).collect();

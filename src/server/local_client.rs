@@ -5,6 +5,7 @@
 
 use super::ClientRouting;
 use super::access::{Access, Principal};
+use super::ledger::Ledger;
 use super::lifecycle::LifecycleWatch;
 use super::mailboxes::{Mailboxes, Subscriber};
 use super::monitor::Monitor;
@@ -15,7 +16,7 @@ use super::succession::MasterScope;
 use super::survey::Survey;
 use super::workers::Worker;
 use crate::auth::Action;
-use crate::limits::{CHANNEL_WINDOW_BYTES, MAILBOXES_BYTES_MIN};
+use crate::limits::CHANNEL_WINDOW_BYTES;
 use crate::membership::RingReport;
 use crate::message::changes::{ChangesRequest, ChangesResult};
 use crate::message::channel::{ChannelCall, ChannelReply};
@@ -56,7 +57,6 @@ pub struct LocalClient {
     lifecycle: LifecycleWatch,
     objects: Objects,
     open: Arc<AtomicUsize>,
-    buffered_bytes: Arc<AtomicUsize>,
     common: Arc<Common>,
     read_gate: Option<Arc<dyn ReadGate>>,
 }
@@ -69,7 +69,6 @@ struct Common {
     mailboxes: Arc<Mailboxes>,
     monitor: Arc<Monitor>,
     last_lock_id: AtomicU64,
-    bytes_max: usize,
     serial_databases: OnceLock<Arc<SerialDatabases>>,
     /// The ability that each open frontend needs in order to take clients, by its name.
     needed_abilities: Mutex<BTreeMap<&'static str, Ability>>,
@@ -160,18 +159,16 @@ impl LocalClient {
         objects: Objects,
         access: Arc<Access>,
         workers: Arc<[Worker]>,
-        bytes_max: usize,
     ) -> LocalClient {
         let lane = LaneId::DEFAULT;
         let open = Arc::default();
-        let mailboxes = Arc::new(Mailboxes::new(bytes_max.max(MAILBOXES_BYTES_MIN)));
+        let mailboxes = Arc::new(Mailboxes::new(objects.ledger().clone()));
         let common = Arc::new(Common {
             monitor: Arc::default(),
             access,
             workers,
             mailboxes,
             last_lock_id: AtomicU64::new(0),
-            bytes_max,
             serial_databases: OnceLock::new(),
             needed_abilities: Mutex::default(),
         });
@@ -186,7 +183,6 @@ impl LocalClient {
             lifecycle,
             objects,
             open,
-            buffered_bytes: Arc::default(),
             common,
             read_gate: None,
         }
@@ -211,9 +207,9 @@ impl LocalClient {
         }
     }
 
-    /// A client for the frontend of this name, with its own counts of connections and buffered bytes.
+    /// A client for the frontend of this name, with its own count of connections.
     pub(super) fn named(&self, name: &'static str) -> LocalClient {
-        LocalClient { name, open: Arc::default(), buffered_bytes: Arc::default(), ..self.clone() }
+        LocalClient { name, open: Arc::default(), ..self.clone() }
     }
 
     /// A client that, with its clones, has at most `count` requests in the peer, and as many transactions and calls that request
@@ -519,14 +515,10 @@ impl LocalClient {
         self.port.query(|responder| Query::SampleKey(database, fraction, responder)).await.flatten()
     }
 
-    /// Memory limit for all of this frontend's connections together, in bytes.
-    pub fn bytes_max(&self) -> usize {
-        self.common.bytes_max
-    }
-
-    /// Where the frontend counts the bytes that its connections hold. The peer's cache makes room for them.
-    pub(crate) fn buffered_bytes(&self) -> &Arc<AtomicUsize> {
-        &self.buffered_bytes
+    /// The source of all memory that a frontend holds for its clients.
+    #[inline]
+    pub(crate) fn ledger(&self) -> &Arc<Ledger> {
+        self.objects.ledger()
     }
 
     /// Lets the peer account for its serial databases.
@@ -582,9 +574,10 @@ mod tests {
     use std::task::{Context, Waker};
 
     fn client(port: &Arc<Port>, lifecycle: &Lifecycle) -> LocalClient {
-        let objects = Objects::new(port.clone(), Default::default(), 1 << 20, lifecycle.watch(), Principal::unrestricted());
+        let objects =
+            Objects::new(port.clone(), Default::default(), Ledger::new(1 << 20), lifecycle.watch(), Principal::unrestricted());
         let access = Arc::new(Access::new(&Config::default(), Vec::new()));
-        LocalClient::new(port.clone(), lifecycle.watch(), objects, access, Arc::new([]), 1 << 20)
+        LocalClient::new(port.clone(), lifecycle.watch(), objects, access, Arc::new([]))
     }
 
     #[tokio::test]

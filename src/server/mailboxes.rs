@@ -2,14 +2,15 @@
 //!
 //! All subscribers share one copy of a message, which counts towards the memory limit until the last of them has sent it.
 
+use super::ledger::{Charge, Class, Ledger};
 use super::port::Port;
-use crate::limits::{CHANNEL_WINDOW_BYTES, SHARED_PAYLOAD_BYTES_MIN, SUBSCRIBER_BACKLOG_BYTES_MAX};
+use crate::limits::{CHANNEL_WINDOW_BYTES, MAILBOXES_BYTES_MIN, SHARED_PAYLOAD_BYTES_MIN, SUBSCRIBER_BACKLOG_BYTES_MAX};
 use crate::message::channel::{Delivery, Fanout, Published, SubscriberId, Topic};
 use bytes::Bytes;
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
+use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::atomic::{AtomicU64, AtomicUsize};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
@@ -27,9 +28,7 @@ pub(super) struct Mailboxes {
     /// The latest mailbox that was found [lagging](Mailbox::is_lagging).
     lagging: Mutex<Weak<Mutex<Mailbox>>>,
     last_id: AtomicU64,
-    /// The memory of all mailboxes.
-    bytes: Arc<AtomicUsize>,
-    bytes_max: usize,
+    ledger: Arc<Ledger>,
 }
 
 #[derive(Default, Debug)]
@@ -61,7 +60,8 @@ struct Charged {
     /// Indices of `topics`. Those of one subscriber are adjacent.
     selections: Vec<u32>,
     message_bytes: usize,
-    total: Arc<AtomicUsize>,
+    /// Includes the entries that refer to the messages.
+    charge: Charge,
 }
 
 /// Messages for one subscriber. It receives each of them once for each of its topics.
@@ -101,18 +101,13 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 impl Mailboxes {
-    pub fn new(bytes_max: usize) -> Mailboxes {
-        Mailboxes {
-            by_subscriber: Mutex::default(),
-            lagging: Mutex::default(),
-            last_id: AtomicU64::new(0),
-            bytes: Arc::default(),
-            bytes_max,
-        }
+    pub fn new(ledger: Arc<Ledger>) -> Mailboxes {
+        Mailboxes { by_subscriber: Mutex::default(), lagging: Mutex::default(), last_id: AtomicU64::new(0), ledger }
     }
 
+    /// The memory of all mailboxes.
     pub fn bytes(&self) -> usize {
-        self.bytes.load(Relaxed)
+        self.ledger.held(Class::Messages)
     }
 
     /// Backpressure for local publishers, which could otherwise fill a mailbox before its connection has had a turn.
@@ -167,8 +162,9 @@ impl Mailboxes {
         }
 
         let message_bytes = fanout.messages.iter().map(Published::bytes).sum();
-        let charged = Arc::new(Charged { messages: fanout.messages, topics, selections, message_bytes, total: self.bytes.clone() });
-        self.bytes.fetch_add(charged.memory_bytes() + recipients.len() * ENTRY_BYTES, Relaxed);
+        let overhead = size_of::<Charged>() + size_of_val(&topics[..]) + size_of_val(&selections[..]);
+        let charge = self.ledger.charge(Class::Messages, message_bytes + overhead + recipients.len() * ENTRY_BYTES);
+        let charged = Arc::new(Charged { messages: fanout.messages, topics, selections, message_bytes, charge });
 
         for (mailbox, selection) in recipients {
             let mut locked = lock(mailbox);
@@ -187,13 +183,14 @@ impl Mailboxes {
 
     /// Drops subscribers until the memory is within its limit, beginning with the one that is furthest behind.
     fn drop_slowest(&self, mailboxes: &BySubscriber) {
-        if self.bytes() <= self.bytes_max {
+        let bytes_max = self.ledger.limit(Class::Messages).max(MAILBOXES_BYTES_MIN);
+        if self.bytes() <= bytes_max {
             return;
         }
 
         let mut behind: Vec<_> = mailboxes.values().map(|mailbox| (lock(mailbox).bytes, mailbox)).collect();
         behind.sort_unstable_by_key(|(bytes, _)| *bytes);
-        while self.bytes() > self.bytes_max
+        while self.bytes() > bytes_max
             && let Some((1.., slowest)) = behind.pop()
         {
             lock(slowest).close(Dropped::Overflow);
@@ -237,21 +234,9 @@ impl Mailbox {
     }
 }
 
-impl Charged {
-    fn memory_bytes(&self) -> usize {
-        size_of::<Charged>() + self.message_bytes + size_of_val(&self.topics[..]) + size_of_val(&self.selections[..])
-    }
-}
-
-impl Drop for Charged {
-    fn drop(&mut self) {
-        self.total.fetch_sub(self.memory_bytes(), Relaxed);
-    }
-}
-
 impl Drop for Entry {
     fn drop(&mut self) {
-        self.charged.total.fetch_sub(ENTRY_BYTES, Relaxed);
+        self.charged.charge.release(ENTRY_BYTES);
     }
 }
 
@@ -385,8 +370,8 @@ mod tests {
     #[test]
     fn only_the_slowest_subscriber_is_dropped_at_either_limit() {
         let payload = [Bytes::from(vec![0; BYTES - 1_000])];
-        for (bytes_max, tolerated) in [(8 * BYTES, 8), (usize::MAX, 33)] {
-            let all = Arc::new(Mailboxes::new(bytes_max));
+        for (memory_mib, tolerated) in [(128, 17), (320, 20), (1_024, 33)] {
+            let all = Arc::new(Mailboxes::new(Ledger::new(memory_mib << 20)));
             let [slow, fast] = [(); 2].map(|()| Subscriber::new(all.clone(), Arc::default()));
 
             for sent in 1..40 {
@@ -399,14 +384,14 @@ mod tests {
 
     #[test]
     fn a_large_payload_counts_until_its_connection_has_sent_it() {
-        let all = Arc::new(Mailboxes::new(2 * BYTES));
+        let all = Arc::new(Mailboxes::new(Ledger::new(128 << 20)));
         let [stalled, other] = [(); 2].map(|()| Subscriber::new(all.clone(), Arc::default()));
 
-        deliver(&all, &[vec![0; BYTES].into()], &[("*", &[&stalled])]);
+        deliver(&all, &[vec![0; 9 * BYTES].into()], &[("*", &[&stalled])]);
         let unsent = take(&stalled, 1);
         assert!(all.bytes() > BYTES);
 
-        deliver(&all, &[vec![0; BYTES - 1].into()], &[("*", &[&other])]);
+        deliver(&all, &[vec![0; 9 * BYTES - 1].into()], &[("*", &[&other])]);
         assert_eq!((is_dropped(&stalled), is_dropped(&other)), (true, false));
         drop((unsent, take(&other, 1)));
         assert_eq!(all.bytes(), 0);
@@ -414,7 +399,7 @@ mod tests {
 
     #[test]
     fn each_message_reaches_all_topics_of_a_subscriber_before_the_next() {
-        let all = Arc::new(Mailboxes::new(BYTES));
+        let all = Arc::new(Mailboxes::new(Ledger::new(128 << 20)));
         let [both, one] = [(); 2].map(|()| Subscriber::new(all.clone(), Arc::default()));
         deliver(&all, &["1".into(), "2".into()], &[("a*", &[&both]), ("*", &[&both, &one])]);
 

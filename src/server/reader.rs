@@ -1,7 +1,8 @@
 //! The read half of a connection: buffering and zero-copy framing.
 
 use super::backlog::Backlog;
-use super::connection::{BufferBudget, Connection};
+use super::connection::Connection;
+use super::ledger::{Charge, Class, Ledger};
 use super::stream_input::StreamInput;
 use crate::limits;
 use crate::transport::{Reader, linger};
@@ -11,9 +12,10 @@ use std::cell::RefCell;
 use std::future::poll_fn;
 use std::io;
 use std::pin::Pin;
+use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
-use tokio::time::{Instant, sleep, timeout_at};
+use tokio::time::{Instant, timeout_at};
 use tokio_util::io::poll_read_buf;
 
 /// Reads frames from one connection.
@@ -22,20 +24,16 @@ pub(super) struct FrameReader {
     inbox: BytesMut,
     /// Frame size limit.
     frame_bytes_max: usize,
-    /// Whether a declared length may reserve memory, which a client's may not.
-    is_trusted: bool,
+    /// Present for a client, whose frames take their memory from it.
+    ledger: Option<Arc<Ledger>>,
     /// Size of the next read, adapted by `next_read_bytes`.
     read_bytes: usize,
     /// When the wait for the rest of a partial frame began.
     partial_since: Option<Instant>,
-    charge: Charge,
-}
-
-/// One connection's part of the bytes of partial frames.
-#[derive(Default)]
-struct Charge {
-    total: BufferBudget,
-    bytes: usize,
+    /// The memory of a client's partial frame, or of its backlog.
+    charge: Option<Charge>,
+    /// True if that frame has had to wait for its memory.
+    has_waited: bool,
 }
 
 thread_local! {
@@ -48,8 +46,6 @@ thread_local! {
 const SHARED_BUFFER_BYTES: usize = 64 << 10;
 /// Minimum size of a socket read, in bytes: enough for a few dozen small requests.
 pub const READ_BYTES_MIN: usize = 8 << 10;
-/// Polling interval while partial frames exceed their memory limit, which is expected only under attack.
-const MEMORY_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 impl FrameReader {
     /// `inbox` holds any bytes received after the handshake.
@@ -58,18 +54,18 @@ impl FrameReader {
             socket,
             inbox,
             frame_bytes_max: limits::FRAME_BYTES_MAX,
-            is_trusted: true,
+            ledger: None,
             read_bytes: READ_BYTES_MIN,
             partial_since: None,
-            charge: Charge::default(),
+            charge: None,
+            has_waited: false,
         }
     }
 
-    /// Applies the client limits: a smaller frame size, and a shared budget for partial frames.
-    pub(super) fn restrict(&mut self, frame_bytes_max: usize, partial_frames: BufferBudget) {
+    /// Applies the client limits: a smaller frame size, and the ledger.
+    pub(super) fn restrict(&mut self, frame_bytes_max: usize, ledger: Arc<Ledger>) {
         self.frame_bytes_max = frame_bytes_max;
-        self.is_trusted = false;
-        self.charge = Charge { total: partial_frames, bytes: 0 };
+        self.ledger = Some(ledger);
     }
 
     /// Hands the input to a stream, whose memory has its own budget.
@@ -82,42 +78,46 @@ impl FrameReader {
         !self.inbox.is_empty()
     }
 
-    /// Returns the next frame if it is fully buffered.
+    /// True if the frame that is arriving has had to wait for memory.
+    pub(super) fn has_waited(&self) -> bool {
+        self.has_waited
+    }
+
+    /// Returns the next frame if it is fully buffered. The caller must charge it from then on.
     pub(super) fn next_frame(&mut self) -> Result<Option<Frame>, WireError> {
         let frame = take_frame(&mut self.inbox, self.frame_bytes_max)?;
         if frame.is_some() {
             self.partial_since = None;
+            self.has_waited = false;
+            self.charge.take_if(|_| self.inbox.len() <= limits::SOCKET_READ_BYTES_MAX);
         }
         Ok(frame)
     }
 
     /// Waits for more input. Returns false at end of stream, if a partial frame times out, or if the connection was closed.
     pub(super) async fn read(&mut self, connection: &Connection) -> bool {
-        self.update_budget();
         let read = if self.inbox.is_empty() {
             self.read_some(connection).await
         } else {
             let since = *self.partial_since.get_or_insert_with(Instant::now);
             let deadline = since + Duration::from_millis(limits::FRAME_DEADLINE_MS);
-            match timeout_at(deadline, self.read_some(connection)).await {
-                Ok(read) => read,
-                Err(_) => {
-                    tracing::warn!(address = %connection.address, "closed a connection: timed out reading a frame");
-                    false
-                }
-            }
+            timeout_at(deadline, self.read_rest(connection)).await.ok().flatten().unwrap_or_else(|| {
+                tracing::warn!(address = %connection.address, "closed a connection: timed out reading a frame");
+                false
+            })
         };
-        self.update_budget();
         read && !connection.is_closed()
     }
 
-    /// Buffers the input that a hold-up has delayed, within the budget for partial frames.
+    /// Buffers the input that a hold-up has delayed, as far as the ledger has room.
     pub(super) async fn read_backlog(&mut self, backlog: &mut Backlog) -> io::Result<()> {
-        while backlog.has_more(&self.socket, self.inbox.len()).await? && !self.charge.total.is_exceeded() {
+        let Some(ledger) = &self.ledger else { return Ok(()) };
+        while backlog.has_more(&self.socket, self.inbox.len()).await? && ledger.has_room(Class::Requests, 0) {
             self.inbox.reserve(READ_BYTES_MIN);
             match self.socket.try_read_buf(&mut self.inbox) {
                 Ok(0) => break,
-                Ok(_) => self.update_budget(),
+                Ok(_) if self.charge.as_ref().is_some_and(|charge| charge.bytes() >= self.inbox.len()) => {}
+                Ok(_) => self.charge = Some(ledger.charge(Class::Requests, self.inbox.len())),
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
                 Err(error) => return Err(error),
             }
@@ -125,11 +125,28 @@ impl FrameReader {
         Ok(())
     }
 
-    async fn read_some(&mut self, connection: &Connection) -> bool {
-        while self.inbox.len() > limits::PARTIAL_FRAME_BYTES_EXEMPT && self.charge.total.is_exceeded() {
-            sleep(MEMORY_POLL_INTERVAL).await;
-        }
+    /// Continues a partial frame. A client's large one first waits for all of its memory, so that partial frames cannot fill the
+    /// buffers and wait for each other. `None` if it gets none, or if its client pauses while others wait.
+    async fn read_rest(&mut self, connection: &Connection) -> Option<bool> {
+        let frame_bytes = declared_frame_bytes(&self.inbox).unwrap_or(0).min(self.frame_bytes_max as u64) as usize;
+        let Some(ledger) = self.ledger.as_ref().filter(|_| frame_bytes > limits::FREE_BUFFER_BYTES_MAX).cloned() else {
+            return Some(self.read_some(connection).await);
+        };
 
+        let bytes = limits::REQUEST_COPIES * frame_bytes;
+        let class = Class::Requests.for_size(bytes);
+        if self.charge.as_ref().is_none_or(|charge| charge.bytes() < bytes) {
+            self.charge = None;
+            self.charge = ledger.try_take(class, bytes);
+        }
+        if self.charge.is_none() {
+            self.has_waited = true;
+            self.charge = Some(ledger.take(class, bytes).await.ok()?);
+        }
+        ledger.unless_stalled(self.read_some(connection)).await
+    }
+
+    async fn read_some(&mut self, connection: &Connection) -> bool {
         let read = tokio::select! {
             biased;
             read = poll_fn(|context| self.poll_read(context)) => read,
@@ -164,11 +181,11 @@ impl FrameReader {
         })
     }
 
-    /// Prepares to extend a partial frame, and returns the size of the read. A link's large frame gets a buffer of exactly its size:
+    /// Prepares to extend a partial frame, and returns the size of the read. A large frame gets a buffer of exactly its size:
     /// it is not copied as it grows, and its slices keep nothing else alive.
     fn make_room(&mut self) -> usize {
         let large = limits::SOCKET_READ_BYTES_MAX.max(self.inbox.len()) as u64 + 1..=self.frame_bytes_max as u64;
-        let Some(bytes) = declared_frame_bytes(&self.inbox).filter(|bytes| self.is_trusted && large.contains(bytes)) else {
+        let Some(bytes) = declared_frame_bytes(&self.inbox).filter(|bytes| large.contains(bytes)) else {
             self.inbox.reserve(self.read_bytes);
             return self.read_bytes;
         };
@@ -184,20 +201,8 @@ impl FrameReader {
     /// Discards buffered and incoming data, so that the remote side can read the refusal before the socket closes.
     pub(super) async fn linger(mut self) {
         self.inbox = BytesMut::new();
-        self.update_budget();
+        self.charge = None;
         linger(&mut self.socket).await;
-    }
-
-    /// Updates this connection's part of the shared total.
-    fn update_budget(&mut self) {
-        self.charge.total.add(self.inbox.len());
-        self.charge.total.subtract(std::mem::replace(&mut self.charge.bytes, self.inbox.len()));
-    }
-}
-
-impl Drop for Charge {
-    fn drop(&mut self) {
-        self.total.subtract(self.bytes);
     }
 }
 

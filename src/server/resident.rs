@@ -1,29 +1,28 @@
 //! Measures the resident size of the process, for the driver and for the threads that are about to take much memory.
 
-use super::metrics;
-use crate::limits::purge_delay_ms;
 use crate::ops::redis::MemoryGauge;
 use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard, Once, PoisonError};
 use std::time::{Duration, Instant};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(4);
-/// The allocator takes a few times its purge delay to return many pages.
-const PURGE_DELAYS_MAX: u32 = 4;
-/// The core's thread must wake to empty the record cache, and the allocator of a large peer then keeps its pages for a second.
+/// The core's thread must wake to empty the record cache.
 const CACHE_RELEASE_TIME: Duration = Duration::from_millis(1_500);
 /// How long the record cache stays empty for scripts, so that those of a steady workload rarely wait for it.
 const CACHE_CLAIM_TIME: Duration = Duration::from_secs(30);
 /// A record cache below 1/n of `--memory` is not worth waiting for.
 const CACHE_SHARE_MIN: usize = 64;
-/// A peer has no memory to spare below this headroom (bytes). The record cache leaves more.
-const SPARE_BYTES_MIN: usize = 40 << 20;
+
+/// Makes the allocator give up the empty pages of the calling thread, and return to the system those that have been free for its
+/// usual delay. With `true` it returns all free pages.
+pub(crate) type CollectFreePages = fn(bool);
 
 /// All sizes are in bytes.
 #[derive(Debug)]
 pub(super) struct ResidentGauge {
     memory_bytes: usize,
+    collect: CollectFreePages,
     resident: AtomicUsize,
     cached: AtomicUsize,
     cache_claim: Mutex<Option<CacheClaim>>,
@@ -37,8 +36,8 @@ struct CacheClaim {
 }
 
 impl ResidentGauge {
-    pub fn new(memory_bytes: usize) -> ResidentGauge {
-        ResidentGauge { memory_bytes, resident: 0.into(), cached: 0.into(), cache_claim: Mutex::new(None) }
+    pub fn new(memory_bytes: usize, collect: CollectFreePages) -> ResidentGauge {
+        ResidentGauge { memory_bytes, collect, resident: 0.into(), cached: 0.into(), cache_claim: Mutex::new(None) }
     }
 
     pub fn set_cached(&self, bytes: usize) {
@@ -56,15 +55,12 @@ impl ResidentGauge {
 
     /// `None` on a system that does not report the resident size.
     pub fn sample(&self) -> Option<usize> {
-        release_free_pages();
-        metrics::resident_bytes().inspect(|bytes| self.resident.store(*bytes, Relaxed))
-    }
-
-    fn poll_headroom(&self, bytes: usize, deadline: Instant) {
-        while self.headroom() < bytes && Instant::now() < deadline {
-            std::thread::sleep(POLL_INTERVAL);
-            self.sample();
+        let resident = resident_bytes()?;
+        self.resident.store(resident, Relaxed);
+        if resident > self.memory_bytes / 2 {
+            disable_huge_pages();
         }
+        Some(resident)
     }
 }
 
@@ -77,29 +73,13 @@ impl MemoryGauge for ResidentGauge {
         self.sample();
     }
 
-    fn has_spare_memory(&self) -> bool {
-        let pinned = self.resident.load(Relaxed).saturating_sub(self.cached.load(Relaxed));
-        // The guard acts from 7/8 on.
-        self.headroom() >= SPARE_BYTES_MIN && pinned <= self.memory_bytes / 4 * 3
-    }
-
-    /// mimalloc keeps a thread's last empty page of each size until that thread has taken four new pages, which an idle one never
-    /// does. These blocks fill more than that, and are never touched. The huge pages of a larger peer would make them resident.
     fn release_thread_pages(&self) {
-        const BLOCK_BYTES: usize = 500 << 10;
-        if self.purge_delay().is_some() {
-            drop(std::hint::black_box([(); 48].map(|()| Vec::<u8>::with_capacity(BLOCK_BYTES))));
-        }
+        (self.collect)(false);
     }
 
-    fn purge_delay(&self) -> Option<Duration> {
-        purge_delay_ms(self.memory_bytes as u64).map(Duration::from_millis)
-    }
-
-    fn await_headroom(&self, bytes: usize) {
-        if let Some(delay) = self.purge_delay() {
-            self.poll_headroom(bytes, Instant::now() + PURGE_DELAYS_MAX * delay);
-        }
+    fn reclaim(&self) {
+        (self.collect)(true);
+        self.sample();
     }
 
     fn claim_cache(&self, headroom: usize) -> bool {
@@ -113,15 +93,30 @@ impl MemoryGauge for ResidentGauge {
         // The cache may just have been emptied for another script.
         let Some(claim) = latest.filter(|claim| claim.made_at.elapsed() < CACHE_RELEASE_TIME) else { return false };
         drop(latest);
-        self.sample();
-        self.poll_headroom(claim.expected_headroom, claim.made_at + CACHE_RELEASE_TIME);
+        self.reclaim();
+        while self.headroom() < claim.expected_headroom && claim.made_at.elapsed() < CACHE_RELEASE_TIME {
+            std::thread::sleep(POLL_INTERVAL);
+            self.reclaim();
+        }
         true
     }
 }
 
-/// Makes the allocator return the pages that have been free for its purge delay. It does so only when it takes or frees a page,
-/// which a peer that is idle or refuses writes may not do for minutes.
-fn release_free_pages() {
-    const OWN_PAGE_BYTES: usize = 1 << 20;
-    drop(std::hint::black_box(Vec::<u8>::with_capacity(OWN_PAGE_BYTES)));
+/// Resident set size in bytes; `None` on systems without `/proc`.
+pub(super) fn resident_bytes() -> Option<usize> {
+    let text = std::fs::read_to_string("/proc/self/status").ok()?;
+    let line = text.lines().find_map(|line| line.strip_prefix("VmRSS:"))?;
+    Some(line.split_whitespace().next()?.parse::<usize>().ok()? * 1024)
+}
+
+/// Stops the kernel from making further transparent huge pages for this process. It fills the gaps that freed memory has left in
+/// them, also while the process is idle, and no account shows that.
+pub(crate) fn disable_huge_pages() {
+    static DONE: Once = Once::new();
+    DONE.call_once(|| {
+        #[cfg(target_os = "linux")]
+        if let Err(error) = rustix::thread::disable_transparent_huge_pages(true) {
+            tracing::debug!(%error, "cannot turn huge pages off");
+        }
+    });
 }

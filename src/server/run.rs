@@ -5,12 +5,13 @@ use super::address::{advertised_http, is_local};
 use super::clock::Clock;
 use super::config::{Config, Replacement, ServeError, Tuning};
 use super::disk::DiskThreads;
-use super::driver::{Driver, SharedDriver, Signals, buffer_limit};
+use super::driver::{Driver, SharedDriver, Signals};
 use super::fd_limit::connection_limits;
 use super::file_disk::{FileDisk, FileDiskError, is_full};
 use super::frontends::{Frontends, serve_ports};
 use super::handshake::Credentials;
 use super::last_backup::LastBackup;
+use super::ledger::Ledger;
 use super::lifecycle::Lifecycle;
 use super::links::maintain_links;
 use super::listener::{ReservedPort, accept_loop, reserve, reserve_frontend};
@@ -94,14 +95,14 @@ async fn serve_local(config: Config, gateways: Vec<Gateway>, ready: impl FnOnce(
 
     let lifecycle = Lifecycle::new(pauses);
     let port = Arc::new(Port::default());
-    let objects =
-        Objects::new(port.clone(), config.object_settings(), config.memory_bytes, lifecycle.watch(), access.unrestricted().clone());
+    let ledger = Ledger::new(config.memory_bytes);
+    let objects = Objects::new(port.clone(), config.object_settings(), ledger, lifecycle.watch(), access.unrestricted().clone());
 
     let frontend_threads = config.frontend_threads();
     let (_threads, workers) =
         Threads::start(frontend_threads, &port).map_err(|error| ServeError::Threads { reason: error.to_string() })?;
     spawn_local(port.clone().relay());
-    let frontends = Frontends::new(port, workers, buffer_limit(config.memory_bytes) / 2, lifecycle, objects, access.clone());
+    let frontends = Frontends::new(port, workers, lifecycle, objects, access.clone());
 
     frontends.monitor().slow_log.set_threshold(config.slow_request);
     let request_metrics = RequestMetrics::new(identity.member, config.slow_request);
@@ -110,8 +111,8 @@ async fn serve_local(config: Config, gateways: Vec<Gateway>, ready: impl FnOnce(
     driver.borrow_mut().shared_options = config.shared_options.clone();
     driver.borrow_mut().data_dir = config.dir.clone();
     driver.borrow_mut().last_backup = LastBackup::load(&config.dir);
-    if config.owns_process {
-        driver.borrow_mut().guard_resident_size();
+    if let Some(collect) = config.collect_free_pages {
+        driver.borrow_mut().guard_resident_size(collect);
     }
     driver.borrow_mut().zone_delay = config.zone_delay;
     if let Some(delay) = config.zone_delay {

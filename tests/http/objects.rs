@@ -4,9 +4,11 @@ use crate::harness::http::{Endpoint, JSON, Request, Response, begin};
 use crate::harness::process::run;
 use crate::harness::{Cluster, Frontend, assert_contains, machine, put, tools, until};
 use henge::message::{Body, Typed};
+use henge::unstable::limits::DRAIN_DEADLINE_MS;
 use serde_json::json;
 use std::path::Path;
 use std::process::Command;
+use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use twox_hash::XxHash3_64;
@@ -61,20 +63,20 @@ async fn a_paused_reader_is_served_until_connections_run_short() {
         socket.read_to_end(&mut received).await.is_ok() && received.ends_with(value.as_bytes())
     };
 
-    // Overdue responses count as streams.
     let request = Request::new("GET /kv/k").header("Connection", "close").encode();
     let mut first = connect().await;
     let mut second = connect().await;
     first.write_all(&request).await.unwrap();
     second.write_all(&request).await.unwrap();
-    until_metric("henge_streams 2").await;
+    until_metric("henge_buffer_bytes{class=\"responses\"} 2000000").await;
+    tokio::time::sleep(Duration::from_millis(DRAIN_DEADLINE_MS + 500)).await;
     assert!(is_complete(first).await);
 
     let mut others = Vec::new();
     for _ in 0..50 {
         others.push(connect().await);
     }
-    until_metric("henge_streams 0").await;
+    until_metric("henge_buffer_bytes{class=\"responses\"} 0").await;
     assert!(!is_complete(second).await);
 }
 

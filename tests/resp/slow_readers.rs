@@ -135,13 +135,13 @@ async fn reply_bytes(redis: &mut Redis, port: Frontend, command: &str) -> Option
     (!reply.trim_start_matches('[').starts_with('-')).then_some(reply.len())
 }
 
-/// For each command that can return a whole key, a call that does.
-async fn find_growing_calls(redis: &mut Redis, port: Frontend) -> BTreeMap<String, Call> {
+/// For each command that can return a whole key, a call that does. `is_wanted` gets the command's `COMMAND INFO`.
+async fn find_growing_calls(redis: &mut Redis, port: Frontend, is_wanted: fn(&str) -> bool) -> BTreeMap<String, Call> {
     let mut calls = BTreeMap::new();
     for name in redis.call("COMMAND LIST").await.trim_matches(['[', ']']).split(' ') {
         let info = redis.call(&format!("COMMAND INFO {name}")).await;
         // The commands of the connection read no data.
-        if info.contains("+fast") || name.starts_with("flush") {
+        if info.contains("+fast") || name.starts_with("flush") || !is_wanted(&info) {
             continue;
         }
 
@@ -167,6 +167,15 @@ async fn find_growing_calls(redis: &mut Redis, port: Frontend) -> BTreeMap<Strin
     calls
 }
 
+/// A pipeline of all commands that read a whole key, after those keys have been filled.
+pub async fn growing_reads(peer: &Peer, port: Frontend) -> Vec<u8> {
+    let mut redis = Redis::connect(peer.address_of(port)).await;
+    fill(&mut redis, port, FEW, None).await;
+    let calls = find_growing_calls(&mut redis, port, |info| info.contains("+readonly")).await;
+    fill(&mut redis, port, MANY, None).await;
+    calls.values().flat_map(|call| encoded(&Vec::from_iter(call.text.split(' ')))).collect()
+}
+
 /// Connects clients that send `input` and read nothing. Returns once the peer has done all that it will for them.
 async fn stall(peer: &Peer, port: Frontend, input: impl Fn(usize) -> Vec<u8>) -> Vec<TcpStream> {
     let mut streams = Vec::new();
@@ -189,7 +198,7 @@ async fn walk(name: &str, port: Frontend, known: &[&str]) {
     let mut redis = Redis::connect(peer.address_of(port)).await;
 
     let _subscriber = populate(peer, port, FEW).await;
-    let calls = find_growing_calls(&mut redis, port).await;
+    let calls = find_growing_calls(&mut redis, port, |_| true).await;
     assert!(known.iter().all(|name| calls.contains_key(*name)), "{calls:?}");
 
     // A minute after a burst of writes, their journal is trimmed. Only the long run adds that memory to another command's.

@@ -65,7 +65,7 @@ async fn only_a_writer_may_send_a_large_document() {
 #[tokio::test]
 async fn responses_wait_for_memory_and_evict_paused_readers() {
     let cluster =
-        Cluster::new("s3-responses", 1).serving(&[Frontend::S3, Frontend::Http]).flags(&["--memory", "256MiB"]).form().await;
+        Cluster::new("s3-responses", 1).serving(&[Frontend::S3, Frontend::Http]).flags(&["--memory", "128MiB"]).form().await;
     let clients = S3::clients(&cluster).await;
     let s3 = &clients[0];
     s3.call("PUT /bucket").ok();
@@ -79,9 +79,9 @@ async fn responses_wait_for_memory_and_evict_paused_readers() {
         }
     });
 
-    // The memory for responses holds 17 of these.
+    // The memory for responses holds 32 of these.
     let mut paused = Vec::new();
-    for _ in 0..20 {
+    for _ in 0..34 {
         let (status, socket) = read_status(s3, Request::new("GET /bucket/foreign"));
         assert_eq!(status, 200);
         paused.push(socket);

@@ -2,9 +2,9 @@
 
 mod authority;
 mod certificates;
-mod connection;
+pub mod connection;
 mod matrix;
-mod operations;
+pub mod operations;
 mod renewal;
 mod rollout;
 mod sentinel;

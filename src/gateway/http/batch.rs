@@ -7,25 +7,26 @@ use super::context::CONTEXT;
 use super::meter::note_keys;
 use super::problem::{Kind, Problem, ProblemBody};
 use super::query::Query;
-use super::read::{json_response, ttl_seconds};
+use super::read::{json_response, json_text, json_text_response, ttl_seconds};
 use super::representation::{require_plain_body, require_type};
+use super::room::Room;
 use super::routes::HandlerResult;
-use super::state::{AppState, hold, wait_for_room};
+use super::state::AppState;
 use super::transaction;
 use crate::auth::Action;
 use crate::base::concurrent::for_each_concurrent;
 use crate::gateway::json::{ConflictJson, KeyJson, ValueJson};
-use crate::limits::{BATCH_BYTES_MAX, BATCH_IN_FLIGHT_MAX, BATCH_RESPONSE_BYTES_MAX, VALUE_BYTES_MAX};
+use crate::limits::{BATCH_BYTES_MAX, BATCH_IN_FLIGHT_MAX, BATCH_RESPONSE_BYTES_MAX};
 use crate::message::bucket_key::BucketKey;
 use crate::message::{ETag, Failure, Found, Manifest, Value};
 use crate::ops::buckets::ExistingBuckets;
 use crate::ops::{Lookup, Read, Write, WriteOptions, Written};
+use crate::server::Class;
 use crate::vclock::SignedContext;
 use axum::extract::{Extension, Request};
 use axum::http::{HeaderMap, StatusCode};
 use bytes::Bytes;
 use serde::Serialize;
-use tokio::sync::OwnedSemaphorePermit;
 
 /// The result of one entry.
 #[derive(Serialize)]
@@ -133,85 +134,70 @@ pub(super) async fn get(Extension(state): Extension<AppState>, request: Request)
     note_keys(keys.iter().map(|key| &key[..]));
     authorize_all(&state, keys.iter().map(|key| Action::Read(key)))?;
 
-    state.read_within_budget(|| read_all(&state, &keys, &read)).await
+    let mut room = state.room(Class::Batches);
+    loop {
+        match read_all(&state, &keys, &read, &mut room).await {
+            Ok(text) => return Ok(room.attach(json_text_response(StatusCode::OK, text)).await),
+            Err(bytes) => room.wait_for(bytes).await?,
+        }
+    }
 }
 
-/// A response that is larger than one value reserves its memory while it grows.
-async fn read_all(state: &AppState, keys: &[Bytes], read: &Read) -> HandlerResult {
-    let mut reading = Reading::new(keys, read);
-    while !reading.read_rest(state).await {
-        reading.permit = Some(wait_for_room(&state.batches, BATCH_RESPONSE_BYTES_MAX).await?);
+/// Returns the body of the response, for which the room grows. If it cannot, all results are dropped, and the error is the size
+/// that the response is likely to have.
+async fn read_all(state: &AppState, keys: &[Bytes], read: &Read, room: &mut Room<'_>) -> Result<Vec<u8>, usize> {
+    let reads = (0..keys.len()).map(|index| {
+        let read = Read { key: keys[index].clone(), ..read.clone() };
+        async move { read.send(state.backend()).await }
+    });
+
+    let mut results = vec![Vec::new(); keys.len()];
+    let mut count = 0;
+    let mut bytes = 0;
+    let mut has_room = true;
+    for_each_concurrent(BATCH_IN_FLIGHT_MAX, reads, |index, result| {
+        results[index] = result_text(&keys[index], result, read.last_writer_wins, bytes);
+        count += 1;
+        bytes += results[index].len();
+        has_room = room.try_fit(bytes);
+        has_room
+    })
+    .await;
+    if !has_room {
+        let expected = (bytes / count * keys.len()).min(BATCH_RESPONSE_BYTES_MAX).max(bytes);
+        return Err(expected + expected / 8);
     }
 
-    let Reading { outcomes, permit, .. } = reading;
-    let response = json_response(StatusCode::OK, &Outcomes { results: outcomes.into_iter().flatten().collect() });
-    let Some(permit) = permit else { return Ok(response) };
-    hold(&state.batches, response, permit).await
+    // Each result is freed once it has been copied.
+    let mut text = Vec::with_capacity(bytes + keys.len() + 16);
+    text.extend(br#"{"results":["#);
+    for result in results {
+        text.extend(result);
+        text.push(b',');
+    }
+    text.pop_if(|last| *last == b',');
+    text.extend(b"]}");
+    Ok(text)
 }
 
-/// The results of a `/batch/get` so far.
-struct Reading<'a> {
-    keys: &'a [Bytes],
-    /// The options of each read.
-    read: &'a Read,
-    outcomes: Vec<Option<EntryResult>>,
-    /// The approximate size of the values in `outcomes`.
-    bytes: usize,
-    /// Room for the largest response.
-    permit: Option<OwnedSemaphorePermit>,
-}
-
-impl<'a> Reading<'a> {
-    fn new(keys: &'a [Bytes], read: &'a Read) -> Reading<'a> {
-        Reading { keys, read, outcomes: keys.iter().map(|_| None).collect(), bytes: 0, permit: None }
-    }
-
-    /// Reads the keys that have no outcome. False if the response has become large, and there is no room for it. The reads in
-    /// flight are then dropped, because any number of requests may wait.
-    async fn read_rest(&mut self, state: &AppState) -> bool {
-        let rest = Vec::from_iter((0..self.keys.len()).filter(|index| self.outcomes[*index].is_none()));
-        let Reading { keys, read, .. } = *self;
-        let reads = (0..rest.len()).map(|nth| {
-            let read = Read { key: keys[rest[nth]].clone(), ..read.clone() };
-            async move { read.send(state.backend()).await }
-        });
-
-        for_each_concurrent(BATCH_IN_FLIGHT_MAX, reads, |nth, result| {
-            let index = rest[nth];
-            self.outcomes[index] = self.outcome_of(state, &keys[index], result);
-            self.outcomes[index].is_some()
-        })
-        .await;
-        self.outcomes.iter().all(Option::is_some)
-    }
-
-    /// `None` if there is no room for the value.
-    fn outcome_of(&mut self, state: &AppState, key: &[u8], result: Result<Lookup, Failure>) -> Option<EntryResult> {
-        let found = match result {
-            Ok(Lookup::Found(found)) => found,
-            Ok(Lookup::Missing(missing)) => {
-                let context = Some(SignedContext::to_text(&missing.context));
-                return Some(EntryResult { context, ..EntryResult::new(key, StatusCode::NOT_FOUND) });
+/// One result as JSON, in a response that has `earlier_bytes` so far.
+fn result_text(key: &[u8], result: Result<Lookup, Failure>, lww: bool, earlier_bytes: usize) -> Vec<u8> {
+    // The first value always fits, so that any key can be read in a batch of its own.
+    let fits = |bytes: usize| earlier_bytes == 0 || earlier_bytes + bytes <= BATCH_RESPONSE_BYTES_MAX;
+    json_text(&match result {
+        Ok(Lookup::Found(found)) => {
+            let text = fits(found.approximate_bytes()).then(|| json_text(&EntryResult::found(key, &found, lww)));
+            if let Some(text) = text.filter(|text| fits(text.len())) {
+                return text;
             }
-            Err(failure) => return Some(EntryResult::failed(key, &failure.into())),
-        };
-
-        // The first value always fits, so that any key can be read in a batch of its own.
-        let bytes = self.bytes + response_bytes(&found).min(BATCH_RESPONSE_BYTES_MAX);
-        if bytes > BATCH_RESPONSE_BYTES_MAX {
             let detail = format!("the other values fill the response size limit of {BATCH_RESPONSE_BYTES_MAX} bytes");
-            return Some(EntryResult::failed(
-                key,
-                &Problem::new(Kind::TooLarge, detail).next("request this key in a separate batch"),
-            ));
+            EntryResult::failed(key, &Problem::new(Kind::TooLarge, detail).next("request this key in a separate batch"))
         }
-        if bytes > VALUE_BYTES_MAX && self.permit.is_none() {
-            self.permit = Some(state.batches.reserve(BATCH_RESPONSE_BYTES_MAX)?);
+        Ok(Lookup::Missing(missing)) => {
+            EntryResult { context: Some(SignedContext::to_text(&missing.context)), ..EntryResult::new(key, StatusCode::NOT_FOUND) }
         }
-
-        self.bytes = bytes;
-        Some(EntryResult::found(key, &found, self.read.last_writer_wins))
-    }
+        Err(failure) => EntryResult::failed(key, &failure.into()),
+    })
 }
 
 pub(super) async fn put(Extension(state): Extension<AppState>, request: Request) -> HandlerResult {
@@ -286,31 +272,6 @@ async fn run_concurrently(requests: impl Iterator<Item = impl Future<Output = En
 
     outcomes.sort_by_key(|(index, _)| *index);
     outcomes.into_iter().map(|(_, outcome)| outcome).collect()
-}
-
-/// The approximate bytes that a result adds to the response.
-fn response_bytes(found: &Found) -> usize {
-    let value_bytes = |value: &Value| match value {
-        Value::Json(bytes) | Value::Counter(bytes) => bytes.len(),
-        Value::Set(members) => members.iter().map(|member| encoded_bytes(&member)).sum(),
-        Value::Bytes(bytes) => encoded_bytes(bytes),
-        Value::Typed(typed) => 2 * typed.content_type().len() + encoded_bytes(&typed.bytes()),
-    };
-    let conflicts: usize = found.conflicts.iter().flat_map(|conflict| &conflict.values).map(value_bytes).sum();
-    found.value.as_ref().map_or(0, value_bytes) + conflicts + 2 * found.context.len()
-}
-
-/// The approximate size of bytes in JSON: as an escaped string if they are UTF-8, otherwise as base64.
-fn encoded_bytes(bytes: &[u8]) -> usize {
-    let escaped = |byte: &u8| match byte {
-        b'"' | b'\\' | b'\n' | b'\r' | b'\t' => 2,
-        ..0x20 => 6,
-        _ => 1,
-    };
-    match std::str::from_utf8(bytes) {
-        Ok(_) => r#""","#.len() + bytes.iter().map(escaped).sum::<usize>(),
-        Err(_) => r#"{"base64":""},"#.len() + bytes.len().div_ceil(3) * 4,
-    }
 }
 
 pub(super) fn check_headers(headers: &HeaderMap) -> Result<(), Problem> {

@@ -3,15 +3,15 @@
 use super::checksum::{request_checksum, trailer_checksum};
 use super::problem::{Kind, Problem};
 use super::state::AppState;
-use crate::limits::{HTTP_BODY_BYTES_STEP, HTTP_BODY_DEADLINE_MS};
+use crate::limits::{FREE_BUFFER_BYTES_MAX, HTTP_BODY_DEADLINE_MS, REQUEST_COPIES};
 use crate::object::Publication;
-use axum::body::Body;
+use crate::server::{Charge, Class, NoRoom};
+use axum::body::{Body, HttpBody};
 use axum::http::HeaderMap;
 use axum::http::header::{CONTENT_LENGTH, TRANSFER_ENCODING};
 use bytes::{Bytes, BytesMut};
 use http_body_util::BodyExt;
 use std::time::Duration;
-use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::{Instant, timeout_at};
 use twox_hash::XxHash3_64;
 
@@ -20,7 +20,7 @@ pub(super) struct BufferedBody {
     pub(super) bytes: Bytes,
     /// The checksum that the client declared. That of a whole body has been verified.
     pub(super) checksum: Option<u64>,
-    _permits: Vec<OwnedSemaphorePermit>,
+    _charge: Option<Charge>,
 }
 
 /// The length of the body; `None` if it is chunked.
@@ -58,12 +58,20 @@ pub(super) async fn read_start(
 ) -> Result<(BufferedBody, Option<Problem>), Problem> {
     let mut first = Bytes::new();
     let mut buffer = BytesMut::new();
-    let mut permits = Vec::new();
     let mut checksum = request_checksum(headers)?;
-    let deadline = Instant::now() + Duration::from_millis(HTTP_BODY_DEADLINE_MS);
 
-    let limit = 'read: loop {
-        let Ok(frame) = timeout_at(deadline, body.frame()).await else { break Some(too_slow()) };
+    // A body stays in its socket until all of it has room, so that partial ones cannot fill the buffers and wait for each other.
+    let mut room = state.room(Class::Requests);
+    let expected_bytes = body.size_hint().lower().min(bytes_max as u64) as usize;
+    if !room.try_fit(REQUEST_COPIES * expected_bytes) {
+        room.wait_for(REQUEST_COPIES * expected_bytes).await.map_err(no_room)?;
+    }
+
+    let deadline = Instant::now() + Duration::from_millis(HTTP_BODY_DEADLINE_MS);
+    let limit = loop {
+        let is_charged = REQUEST_COPIES * expected_bytes.max(first.len() + buffer.len()) > FREE_BUFFER_BYTES_MAX;
+        let next = async { if is_charged { state.ledger().unless_stalled(body.frame()).await } else { Some(body.frame().await) } };
+        let Ok(Some(frame)) = timeout_at(deadline, next).await else { break Some(too_slow()) };
         let Some(frame) = frame else { break None };
         let frame = frame.map_err(|error| Problem::new(Kind::BadBody, format!("the body is truncated: {error}")).closing())?;
         if let Some(trailers) = frame.trailers_ref() {
@@ -75,6 +83,7 @@ pub(super) async fn read_start(
         if first.is_empty() && buffer.is_empty() {
             first = chunk;
         } else {
+            buffer.reserve(expected_bytes.saturating_sub(buffer.len()));
             buffer.extend_from_slice(&std::mem::take(&mut first));
             buffer.extend_from_slice(&chunk);
         }
@@ -83,11 +92,8 @@ pub(super) async fn read_start(
         if bytes > bytes_max {
             break Some(too_large("exceeds it", bytes_max));
         }
-        while bytes > (permits.len() + 1) * HTTP_BODY_BYTES_STEP {
-            match state.reserve_body_chunk() {
-                Ok(permit) => permits.push(permit),
-                Err(problem) => break 'read Some(problem.closing()),
-            }
+        if !room.try_fit(REQUEST_COPIES * bytes) {
+            break Some(no_room(NoRoom));
         }
     };
 
@@ -95,11 +101,16 @@ pub(super) async fn read_start(
     if limit.is_none() && checksum.is_some() {
         Publication::check_checksum(checksum, XxHash3_64::oneshot(&bytes))?;
     }
-    Ok((BufferedBody { bytes, checksum, _permits: permits }, limit))
+    Ok((BufferedBody { bytes, checksum, _charge: room.into_charge() }, limit))
 }
 
 fn too_slow() -> Problem {
-    Problem::new(Kind::SlowBody, format!("the body was not complete after {} s", HTTP_BODY_DEADLINE_MS / 1_000)).closing()
+    let seconds = HTTP_BODY_DEADLINE_MS / 1_000;
+    Problem::new(Kind::SlowBody, format!("the body took over {seconds} s, or paused while others waited for its memory")).closing()
+}
+
+fn no_room(error: NoRoom) -> Problem {
+    Problem::from(error).closing()
 }
 
 fn too_large(detail: &str, bytes_max: usize) -> Problem {

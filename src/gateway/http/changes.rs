@@ -8,10 +8,11 @@ use super::problem::{Kind, Problem};
 use super::query::Query;
 use super::read::json_response;
 use super::routes::HandlerResult;
-use super::state::{Admission, AppState, wait_for_room};
-use crate::limits::{BATCH_BYTES_MAX, CHANGES_PAGE_KEYS_MAX, CHANGES_WAIT_MS, HTTP_BODY_BYTES_STEP};
+use super::state::AppState;
+use crate::limits::{BATCH_BYTES_MAX, CHANGES_PAGE_KEYS_MAX, CHANGES_WAIT_MS, SMALL_BUFFER_BYTES_MAX};
 use crate::message::changes::{ChangesReply, ChangesRequest, Subject};
 use crate::message::{Failure, FailureKind, Found};
+use crate::server::Class;
 use crate::vclock::strip_bom;
 use axum::extract::{Extension, Request};
 use axum::http::StatusCode;
@@ -81,24 +82,24 @@ pub(super) async fn post(Extension(state): Extension<AppState>, request: Request
 
 /// A page that finds no memory is requested again with fewer keys. Only one that cannot shrink waits for memory.
 async fn respond_within_budget(state: &AppState, mut request: ChangesRequest) -> HandlerResult {
-    let mut awaited = None;
+    let mut room = state.room(Class::Changes);
     loop {
         let page = next_page(state, request.clone()).await?;
         // An empty page is large if its cursor announces many keys.
         let keys = if page.events.is_empty() { request.limit as usize } else { page.events.len() };
         let response = json_response(StatusCode::OK, &page);
         drop(page);
-        let bytes = match state.admit(&state.pages, response, awaited.take()).await? {
-            Admission::Send(response) => return Ok(response),
-            Admission::NoRoom { bytes } => bytes,
+        let bytes = match room.admit(response).await {
+            Ok(response) => return Ok(response),
+            Err(bytes) => bytes,
         };
 
         // Reserved memory must not be held through another wait for a change.
         request.wait_ms = 0;
-        // Half of the size that needs no reservation is left to the cursor.
-        request.limit = (keys * (HTTP_BODY_BYTES_STEP / 2) / bytes).max(1) as u32;
-        if keys == 1 {
-            awaited = Some(wait_for_room(&state.pages, bytes).await?);
+        // The cursor does not shrink with the page, and many consumers may share the memory of small responses.
+        request.limit = (keys * (SMALL_BUFFER_BYTES_MAX / 8) / bytes).clamp(1, keys) as u32;
+        if request.limit as usize == keys {
+            room.wait_for(bytes).await?;
         }
     }
 }

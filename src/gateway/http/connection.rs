@@ -3,13 +3,13 @@
 use super::meter::{Meter, Metered};
 use super::write_timeout::{Timer, WriteTimeout};
 use crate::limits::{DRAIN_DEADLINE_MS, HTTP_HEAD_BYTES_MAX, HTTP_HEAD_DEADLINE_MS};
-use crate::server::{DownloadWatch, LocalClient, limit_unsent, linger, on_behalf_of};
+use crate::server::{Class, DOWNLOAD_IDLE_TIMEOUT, DownloadWatch, FRONTEND_BYTES, LocalClient, limit_unsent, linger, on_behalf_of};
 use crate::transport::Socket;
 use axum::extract::Request;
 use axum::http::header::{CONNECTION, EXPECT};
 use axum::http::{HeaderValue, Method, Uri};
 use axum::response::Response;
-use hyper::body::{Body as _, Incoming};
+use hyper::body::Incoming;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
@@ -18,11 +18,9 @@ use std::convert::Infallible;
 use std::future::poll_fn;
 use std::net::SocketAddr;
 use std::pin::{Pin, pin};
-use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
-use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, timeout};
 
 /// A peer that has stepped back ends its connections at this age, which spares a direct client a handshake for each request.
@@ -34,18 +32,6 @@ pub(crate) type CommandName = fn(&Method, &Uri) -> String;
 /// Marks a response that streams an object.
 #[derive(Clone)]
 pub(crate) struct Streamed(pub(crate) DownloadWatch);
-
-/// Marks a response whose memory is reserved. It is notified while other requests wait for that memory.
-#[derive(Clone, Default, Debug)]
-pub(crate) struct Reserved(pub(crate) Arc<Notify>);
-
-/// The memory that the latest response holds until the client has read it.
-#[derive(Clone, Default)]
-struct Unsent {
-    bytes: usize,
-    download: Option<DownloadWatch>,
-    reserved: Option<Reserved>,
-}
 
 /// Connection timeouts.
 #[derive(Clone, Copy, Debug)]
@@ -72,18 +58,24 @@ pub(crate) async fn serve_client<F: Future<Output = Response>>(
     handler: impl Fn(Request<Incoming>) -> F,
 ) {
     let timeouts = Timeouts::default();
-    let evicted = async |Unsent { bytes, download, reserved }| {
+    let evicted = async |download: Option<DownloadWatch>| {
         // New connections are refused instead of queued, so room must be made before the limit.
         let crowded = async {
             while client.connections() <= connections_max - connections_max / 4 {
                 sleep(timeouts.drain).await;
             }
         };
-        let objects = client.objects();
-        let Reserved(wanted) = reserved.unwrap_or_default();
+        let wanted = async {
+            // A download has its own rule for slow clients. Once it has ended, its last pieces are like any other response.
+            let mut last_pieces = client.ledger().charge(Class::Responses, 0);
+            if let Some(download) = download {
+                download.ended().await;
+                last_pieces.set(FRONTEND_BYTES);
+            }
+            timeout(DOWNLOAD_IDLE_TIMEOUT, client.ledger().shortage()).await
+        };
         tokio::select! {
-            () = objects.hold_response(bytes, download) => {}
-            () = wanted.notified() => {}
+            _ = wanted => {}
             () = crowded => {}
             () = client.stopping() => {}
         }
@@ -124,7 +116,7 @@ async fn serve_connection<S, F>(
     socket: S,
     handler: impl Fn(Request<Incoming>) -> F,
     stopping: impl Future<Output = ()>,
-    evicted: impl AsyncFn(Unsent),
+    evicted: impl AsyncFn(Option<DownloadWatch>),
     timeouts: Timeouts,
 ) where
     S: AsyncRead + AsyncWrite + Unpin,
@@ -132,7 +124,7 @@ async fn serve_connection<S, F>(
 {
     let download_failed = &RefCell::new(None::<Pin<Box<dyn Future<Output = ()>>>>);
     let is_streamed = || download_failed.borrow().is_some();
-    let unsent = &RefCell::new(Unsent::default());
+    let latest_download = &RefCell::new(None);
     let has_written = &Cell::new(false);
 
     let service = service_fn(|request: Request<Incoming>| {
@@ -153,8 +145,7 @@ async fn serve_connection<S, F>(
             if let Some(download) = download.clone() {
                 *download_failed.borrow_mut() = Some(Box::pin(download.failed()));
             }
-            let reserved = response.extensions_mut().remove();
-            unsent.replace(Unsent { bytes: response.body().size_hint().lower() as usize, download, reserved });
+            latest_download.replace(download);
             Ok::<_, Infallible>(response)
         })
     });
@@ -162,8 +153,8 @@ async fn serve_connection<S, F>(
     let write_timeout = || -> Timer<'_> {
         Box::pin(async {
             sleep(timeouts.drain).await;
-            let response = unsent.borrow().clone();
-            evicted(response).await;
+            let download = latest_download.borrow().clone();
+            evicted(download).await;
         })
     };
     let mut connection = http1::Builder::new()
@@ -210,6 +201,7 @@ mod tests {
     use axum::body::Body;
     use std::future::pending;
     use tokio::io::{AsyncReadExt, DuplexStream, duplex};
+    use tokio::sync::Notify;
 
     const QUICK: Timeouts = Timeouts { head: Duration::from_millis(50), drain: Duration::from_millis(50) };
 
@@ -267,8 +259,7 @@ mod tests {
         let handler = async |_: Request<Incoming>| Response::new(Body::from(body.clone()));
 
         let overdue = Notify::new();
-        let never_evicted = async |unsent: Unsent| {
-            assert_eq!(unsent.bytes, body.len());
+        let never_evicted = async |_| {
             overdue.notify_one();
             pending::<()>().await;
         };

@@ -11,10 +11,11 @@ use super::state::AppState;
 use super::transaction;
 use crate::auth::Action;
 use crate::gateway::json::KeyJson;
-use crate::limits::{KEY_BYTES_MAX, SCAN_PAGE_KEYS_MAX, VALUE_BYTES_MAX};
+use crate::limits::{KEY_BYTES_MAX, SCAN_PAGE_KEYS_MAX, VALUE_BYTES_MAX, scan_page_bytes, scan_working_bytes};
 use crate::message::folders::Direction;
 use crate::message::{DatabaseId, Failure};
 use crate::ops::{DeletedPage, PrefixDelete, Range, Read, Scan};
+use crate::server::Class;
 use axum::extract::{Extension, Request};
 use axum::http::{HeaderMap, StatusCode};
 use bytes::Bytes;
@@ -71,7 +72,7 @@ impl Rest {
 pub(super) async fn list(Extension(state): Extension<AppState>, request: Request) -> HandlerResult {
     let query = Query::parse(request.uri().query(), &LIST_PARAMETERS)?;
     reject_context(request.headers())?;
-    state.read_within_budget(|| list_page(&state, &query)).await
+    list_page(&state, &query).await
 }
 
 async fn list_page(state: &AppState, query: &Query) -> HandlerResult {
@@ -93,7 +94,8 @@ async fn list_page(state: &AppState, query: &Query) -> HandlerResult {
         ));
     }
 
-    // Its memory is reserved only once it is complete, so it may be no larger than that of a GET.
+    // The last value may take as much as the others together.
+    let _memory = state.ledger().take(Class::Pages, scan_page_bytes(page_keys as usize) + 2 * VALUE_BYTES_MAX).await?;
     let range = Range { scan, filter, read, page_bytes: VALUE_BYTES_MAX };
     let page = range.page(state.backend()).await.map_err(Failure::from)?;
     let entries = page.entries.iter().map(|(key, found)| EntryResult::found(key, found, range.read.last_writer_wins));
@@ -122,6 +124,7 @@ pub(super) async fn delete(Extension(state): Extension<AppState>, request: Reque
     delete.scan.page_keys = limit(&query, SCAN_PAGE_KEYS_MAX as u64)?;
     delete.scan.deadline_ms = query.deadline_ms()?;
 
+    let _memory = state.ledger().take(Class::Pages, scan_working_bytes(delete.scan.page_keys as usize)).await?;
     let page =
         delete.page(state.backend()).await.map_err(|failure| transaction::problem(failure).next_if_unknown("repeat the request"));
     let DeletedPage { deleted, skipped, next } = page?;

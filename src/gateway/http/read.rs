@@ -36,7 +36,6 @@ pub(super) const FALLBACK_COUNT: HeaderName = HeaderName::from_static("henge-sto
 const TTL: HeaderName = HeaderName::from_static("henge-ttl");
 
 /// The target of a read.
-#[derive(Clone)]
 pub(super) struct ReadTarget {
     pub(super) place: KeyPath,
     /// True if raw byte values must be rejected.
@@ -45,11 +44,6 @@ pub(super) struct ReadTarget {
 
 /// Performs a read and builds the response.
 pub(super) async fn read(state: &AppState, target: ReadTarget, method: &Method, uri: &Uri, headers: &HeaderMap) -> HandlerResult {
-    let read = || read_once(state, target.clone(), method, uri, headers);
-    if method == Method::HEAD { read().await } else { state.read_within_budget(read).await }
-}
-
-async fn read_once(state: &AppState, target: ReadTarget, method: &Method, uri: &Uri, headers: &HeaderMap) -> HandlerResult {
     let known: &[&str] = match target.document {
         true => &["r", "strict", "lww", "linearizable", "deadline", "path", "siblings"],
         false => &["r", "strict", "lww", "linearizable", "deadline", "object", "redirect"],
@@ -244,12 +238,18 @@ pub(super) fn header_value(text: &str) -> HeaderValue {
     HeaderValue::from_str(text).unwrap_or(HeaderValue::from_static("?"))
 }
 
-/// A JSON response with a trailing newline for terminal output.
-pub(super) fn json_response(status: StatusCode, body: &impl Serialize) -> Response {
-    // Cannot fail: the body holds only string-keyed maps, numbers and strings.
-    let mut text = serde_json::to_vec(body).expect("responses serialize to JSON");
-    text.push(b'\n');
+pub(super) fn json_text(value: &impl Serialize) -> Vec<u8> {
+    // Cannot fail: a response holds only string-keyed maps, numbers and strings.
+    serde_json::to_vec(value).expect("responses serialize to JSON")
+}
 
+pub(super) fn json_response(status: StatusCode, body: &impl Serialize) -> Response {
+    json_text_response(status, json_text(body))
+}
+
+/// Adds a trailing newline for terminal output.
+pub(super) fn json_text_response(status: StatusCode, mut text: Vec<u8>) -> Response {
+    text.push(b'\n');
     let mut response = Response::new(Body::from(text));
     *response.status_mut() = status;
     response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));

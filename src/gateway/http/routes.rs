@@ -8,8 +8,9 @@ use super::representation::accept_patch;
 use super::state::AppState;
 use super::{batch, changes, console, diagnostics, doc, health, keys, kv, metrics, openapi, serial, transact};
 use crate::gateway::authenticator::Authenticator;
-use crate::server::{AuthenticationError, LocalClient};
+use crate::server::{AuthenticationError, Class, LocalClient};
 use axum::Router;
+use axum::body::Body;
 use axum::extract::Request;
 use axum::http::header::{AUTHORIZATION, CACHE_CONTROL, CONTENT_LENGTH, WWW_AUTHENTICATE, X_CONTENT_TYPE_OPTIONS};
 use axum::http::{HeaderMap, HeaderValue, Method, StatusCode};
@@ -80,7 +81,7 @@ impl App {
         App { router, state, authenticator, allowed_hosts }
     }
 
-    /// A copy that uses the client of another thread. Memory budgets are shared.
+    /// A copy that uses the client of another thread.
     pub(super) fn with_client(&self, client: LocalClient) -> App {
         let router = self.router.clone();
         let state = self.state.clone();
@@ -95,19 +96,18 @@ impl App {
     /// Handles a request. The handler gets an [`AppState`] with the rights of its token.
     pub(super) fn handle(&self, mut request: Request<Incoming>, transport: Transport) -> impl Future<Output = Response> + use<> {
         let state = self.admit(&request, transport.is_loopback).map(|client| self.state.for_request(client, transport.is_tls));
-        let admitted = state.map(|state| {
+        if let Ok(state) = &state {
             note_principal(state.principal());
-            request.extensions_mut().insert(state);
-        });
+            request.extensions_mut().insert(state.clone());
+        }
 
-        let mut router = self.router.clone();
+        let router = self.router.clone();
         let is_read = matches!(*request.method(), Method::GET | Method::HEAD);
         let precondition = is_read.then(|| evaluate_preconditions(request.headers(), None));
 
         async move {
-            let mut response = match admitted {
-                // A router is always ready, and never fails.
-                Ok(()) => router.call(request).await.unwrap_or_else(|never| match never {}),
+            let mut response = match state {
+                Ok(state) => route_within_ledger(router, &state, request).await,
                 Err(problem) => problem.into_response(),
             };
 
@@ -139,6 +139,30 @@ impl App {
         };
         let challenge = HeaderValue::from_static("Bearer realm=\"henge\"");
         client.map_err(|error| Problem::new(Kind::Unauthorized, error.to_string()).with(WWW_AUTHENTICATE, challenge))
+    }
+}
+
+/// Runs a request, and charges its response, whatever its route. A GET whose response finds no room waits for that, and runs again.
+async fn route_within_ledger(mut router: Router, state: &AppState, request: Request<Incoming>) -> Response {
+    // A router is always ready, and never fails.
+    if request.method() != Method::GET {
+        let Ok(response) = router.call(request).await;
+        // This response cannot be made again. It holds up further requests instead, until its client has read it.
+        return state.room(Class::Requests).attach(response).await;
+    }
+
+    let (parts, _) = request.into_parts();
+    let mut room = state.room(Class::Responses);
+    loop {
+        let Ok(response) = router.call(Request::from_parts(parts.clone(), Body::empty())).await;
+        match room.admit(response).await {
+            Ok(response) => return response,
+            Err(bytes) => {
+                if let Err(error) = room.wait_for(bytes).await {
+                    return Problem::from(error).into_response();
+                }
+            }
+        }
     }
 }
 

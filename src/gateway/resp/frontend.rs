@@ -9,7 +9,7 @@ use super::sentinel::Sentinel;
 use crate::gateway::authenticator::Authenticator;
 use crate::limits;
 use crate::ops::redis::{self, Policy};
-use crate::server::{LocalClient, Monitor};
+use crate::server::{Charge, Class, Ledger, LocalClient, Monitor};
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::rc::Rc;
@@ -17,11 +17,14 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicI64, AtomicU64, AtomicUsize};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
-use tokio::sync::{Notify, Semaphore};
+use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
 
 /// A port counts its client ids from a random start, so they almost surely differ from those of other peers and earlier runs. They
 /// stay below 2^53, so that languages without integers keep them exact.
 const FIRST_CLIENT_IDS: Range<i64> = 1..(1 << 52);
+
+/// The buffer budget is at most 1/n of `--memory`.
+const BUDGET_SHARE: usize = 16;
 
 /// The state of all threads.
 pub(super) struct Shared {
@@ -39,14 +42,13 @@ pub(super) struct Shared {
     pub(super) connections_max: usize,
     /// The listener's `HOST:PORT`.
     pub(super) address: String,
-    /// The buffer budget of all connections together (bytes). Each thread may exceed it by one read of a socket.
-    pub(super) budget: usize,
-    /// Bytes buffered by all connections: partial and in-flight commands, and unsent responses.
-    buffered_bytes: Arc<AtomicUsize>,
+    pub(super) ledger: Arc<Ledger>,
+    /// The class of all that the connections buffer: partial and in-flight commands, and unsent responses.
+    class: Class,
+    /// The buffer budget while the ledger has room for it (bytes).
+    pub(super) budget_max: usize,
     /// The memory of all subscriptions. They last long, so they do not count towards the buffer budget.
     pub(super) subscription_bytes: AtomicUsize,
-    /// The memory that a small peer has set aside for large arguments.
-    pub(super) admitted_bytes: AtomicUsize,
     /// The one connection that may exceed the buffer budget to complete its current command, or 0.
     overdraft: AtomicI64,
     /// Has one permit, for the connection that may complete a reply of several large values although the buffers are full.
@@ -67,18 +69,6 @@ pub(super) struct PerThread {
     pub(super) shared: Arc<Shared>,
     pub(super) authenticator: Authenticator,
     pub(super) commands: Rc<redis::Shared>,
-}
-
-/// A part of the buffer budget, which is returned when this is dropped.
-pub(super) struct Charge {
-    shared: Arc<Shared>,
-    bytes: usize,
-}
-
-impl Drop for Charge {
-    fn drop(&mut self) {
-        self.shared.update_buffered(self.bytes, 0);
-    }
 }
 
 /// Counters since the frontend started.
@@ -112,8 +102,9 @@ impl Shared {
         serial: Option<Arc<redis::SerialDatabases>>,
     ) -> Arc<Shared> {
         let commands = Arc::new(redis::Global::new(policy, rand::random(), client.monitor().scripts.clone()));
-        let bytes_max = client.bytes_max();
-        let budget = limits::UNSENT_BYTES_MAX.min(bytes_max);
+        let bytes_max = client.ledger().memory_bytes() / BUDGET_SHARE;
+        let budget_max = limits::RESP_BUDGET_BYTES_MAX.min(bytes_max);
+        let class = if serial.is_some() { Class::Serial } else { Class::Redis };
         Arc::new(Shared {
             scripts: ScriptLanes::start(policy, &commands, bytes_max),
             commands,
@@ -126,14 +117,14 @@ impl Shared {
             monitor: client.monitor().clone(),
             connections_max,
             address,
-            budget,
-            buffered_bytes: client.buffered_bytes().clone(),
+            ledger: client.ledger().clone(),
+            class,
+            budget_max,
             subscription_bytes: AtomicUsize::new(0),
-            admitted_bytes: AtomicUsize::new(0),
             overdraft: AtomicI64::new(0),
             reply_overdraft: Arc::new(Semaphore::new(1)),
-            block_overdraft: Arc::new(Semaphore::new(budget.min(Semaphore::MAX_PERMITS))),
-            value_overdraft: Arc::new(Semaphore::new(budget.min(Semaphore::MAX_PERMITS))),
+            block_overdraft: Arc::new(Semaphore::new(budget_max)),
+            value_overdraft: Arc::new(Semaphore::new(budget_max)),
             overdraft_wanted: Notify::new(),
             last_http_warning: Mutex::new(None),
             first_client_id: rand::random_range(FIRST_CLIENT_IDS),
@@ -158,20 +149,30 @@ impl Shared {
 
     /// Bytes buffered by all connections.
     pub(super) fn buffered_bytes(&self) -> usize {
-        self.buffered_bytes.load(Relaxed)
+        self.ledger.held(self.class)
     }
 
-    /// Records that a connection's buffers changed from `before` to `now` bytes.
-    pub(super) fn update_buffered(&self, before: usize, now: usize) {
-        if now != before {
-            self.buffered_bytes.fetch_add(now.wrapping_sub(before), Relaxed);
-        }
+    /// The buffer budget of all connections together (bytes). Each thread may exceed it by one read of a socket.
+    pub(super) fn budget(&self) -> usize {
+        self.budget_max.min(self.ledger.limit(self.class))
+    }
+
+    #[inline]
+    pub(super) fn is_within_budget(&self) -> bool {
+        self.buffered_bytes() <= self.budget_max && self.ledger.has_room(self.class, 0)
     }
 
     /// True if a reply of this size needs no overdraft. Replies may take twice the budget: at the budget itself, one client that is
     /// slow to take one reply would delay the others.
     pub(super) fn fits_reply(&self, bytes: usize) -> bool {
-        self.buffered_bytes() + bytes <= 2 * self.budget
+        self.buffered_bytes() + bytes <= 2 * self.budget_max && self.ledger.has_room(self.class, bytes)
+    }
+
+    /// Takes bytes of the overdraft for values or for blocks. While the ledger has no room, each lends a quarter, or to one reply.
+    pub(super) fn overdraw(&self, overdraft: &Arc<Semaphore>, bytes: usize) -> Option<OwnedSemaphorePermit> {
+        let lent = self.budget_max - overdraft.available_permits();
+        let is_allowed = lent == 0 || lent + bytes <= self.budget_max / 4 || self.ledger.has_room(self.class, bytes);
+        overdraft.clone().try_acquire_many_owned(u32::try_from(bytes).ok().filter(|_| is_allowed)?).ok()
     }
 
     /// True if a connection may buffer input that cannot run yet. An eighth stays free for clients that read their replies.
@@ -181,13 +182,12 @@ impl Shared {
 
     /// How much more may be buffered until [`Shared::has_spare_budget`] is false.
     pub(super) fn spare_bytes(&self) -> usize {
-        (self.budget / 8 * 7).saturating_sub(self.buffered_bytes())
+        (self.budget() / 8 * 7).saturating_sub(self.buffered_bytes())
     }
 
-    /// Counts bytes that belong to no connection yet.
-    pub(super) fn charge(self: Arc<Self>, bytes: usize) -> Charge {
-        self.update_buffered(0, bytes);
-        Charge { shared: self, bytes }
+    /// Counts bytes towards the buffer budget.
+    pub(super) fn charge(&self, bytes: usize) -> Charge {
+        self.ledger.charge(self.class, bytes)
     }
 
     /// Lets this connection exceed the budget unless another does. Otherwise partial commands could fill the budget and wait for

@@ -5,10 +5,10 @@
 //! values share one of a limited size, and so do the replies whose size is known. The third is for one reply of any size.
 
 use super::frontend::Shared;
-use crate::abandonment::ConnectionWatch;
+use crate::abandonment::{ConnectionWatch, Requester};
 use crate::limits::{REPLY_BYTES_PER_COST, REPLY_WINDOW_BYTES, VALUE_BYTES_MAX};
 use crate::ops::redis::{ReplyBudget, ReplyCharge, Turn};
-use crate::server::ReadGate;
+use crate::server::{Charge, ReadGate};
 use std::collections::BTreeMap;
 use std::pin::Pin;
 use std::sync::atomic::Ordering::Relaxed;
@@ -16,7 +16,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Waker};
 use std::time::Duration;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::{Sleep, sleep};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
@@ -48,12 +48,12 @@ struct Reservation {
 struct Overdraft {
     values: Vec<OwnedSemaphorePermit>,
     sized: Vec<OwnedSemaphorePermit>,
-    unlimited: Vec<OwnedSemaphorePermit>,
+    unlimited: Option<OwnedSemaphorePermit>,
 }
 
 impl Overdraft {
     fn is_large(&self) -> bool {
-        !self.sized.is_empty() || !self.unlimited.is_empty()
+        !self.sized.is_empty() || self.unlimited.is_some()
     }
 }
 
@@ -65,7 +65,7 @@ pub(super) struct LargeReads {
     /// The bytes that reads have charged to the buffer budget, by the number of the reply that they belong to.
     reservations: Mutex<BTreeMap<usize, Reservation>>,
     /// The sum of the reservations.
-    reserved_bytes: AtomicUsize,
+    reserved: Charge,
     /// The number of the next reply. Only the replies that are taken while there are reservations count.
     next_reply: AtomicUsize,
     is_sending: AtomicBool,
@@ -79,11 +79,11 @@ impl LargeReads {
     /// `turn` is that of the connection's queue.
     pub(super) fn new(shared: Arc<Shared>, turn: Arc<Turn>, watch: Arc<ConnectionWatch>) -> LargeReads {
         LargeReads {
+            reserved: shared.charge(0),
             shared,
             turn,
             watch,
             reservations: Mutex::default(),
-            reserved_bytes: AtomicUsize::new(0),
             next_reply: AtomicUsize::new(0),
             is_sending: AtomicBool::new(false),
             overdraft: Mutex::default(),
@@ -94,11 +94,10 @@ impl LargeReads {
     /// Records that the oldest command's reply has left the queue. The connection counts its true size from now on.
     #[inline]
     pub(super) fn on_reply(&self) {
-        if self.reserved_bytes.load(Relaxed) > 0
+        if self.reserved.bytes() > 0
             && let Some(Reservation { bytes, .. }) = lock(&self.reservations).remove(&self.next_reply.fetch_add(1, Relaxed))
         {
-            self.reserved_bytes.fetch_sub(bytes, Relaxed);
-            self.shared.update_buffered(bytes, 0);
+            self.reserved.release(bytes);
             self.is_sending.store(true, Relaxed);
         }
     }
@@ -119,7 +118,7 @@ impl LargeReads {
     }
 
     fn has_room_ahead(&self, bytes: usize) -> bool {
-        self.reserved_bytes.load(Relaxed) + bytes <= REPLY_WINDOW_BYTES && bytes <= self.shared.spare_bytes()
+        self.reserved.bytes() + bytes <= REPLY_WINDOW_BYTES && bytes <= self.shared.spare_bytes()
     }
 
     /// The number of the reply of the command that is being polled.
@@ -143,6 +142,7 @@ impl LargeReads {
         if !has_room {
             self.watch.on_lack_of_memory();
             self.shared.overdraft_wanted.notify_waiters();
+            self.shared.ledger.report_shortage();
         }
         has_room
     }
@@ -156,23 +156,29 @@ impl LargeReads {
 
         // A reservation for a whole reply includes the reads that make it.
         let is_included = !is_sized && ((is_one_value && earlier.covers_read) || !overdraft.sized.is_empty());
-        if is_included || !overdraft.unlimited.is_empty() {
+        if is_included || overdraft.unlimited.is_some() {
             return true;
         }
 
         // The holder of a large overdraft may be a client that does not read, which must not hold up ordinary replies.
         let is_ordinary = is_one_value && (earlier.bytes == 0 || earlier.bytes + bytes <= REPLY_BYTES_PER_COST * VALUE_BYTES_MAX);
-        if is_ordinary && acquire(&self.shared.value_overdraft, bytes, &mut overdraft.values) {
+        if is_ordinary && let Some(permit) = self.shared.overdraw(&self.shared.value_overdraft, bytes) {
+            overdraft.values.push(permit);
             return true;
         }
         // Medium replies would fill both overdrafts. A small one may use either, so that slow readers cannot starve a worker.
         let is_medium_reply = is_ordinary && need == Need::Measured && bytes > SMALL_REPLY_BYTES_MAX && overdraft.sized.is_empty();
-        if is_sized && !is_medium_reply && acquire(&self.shared.block_overdraft, bytes, &mut overdraft.sized) {
+        if is_sized
+            && !is_medium_reply
+            && let Some(permit) = self.shared.overdraw(&self.shared.block_overdraft, bytes)
+        {
+            overdraft.sized.push(permit);
             return true;
         }
 
         // Without an exception, unfinished replies could fill the buffers and wait for each other.
-        acquire(&self.shared.reply_overdraft, 1, &mut overdraft.unlimited)
+        overdraft.unlimited = self.shared.reply_overdraft.clone().try_acquire_owned().ok();
+        overdraft.unlimited.is_some()
     }
 
     fn wake_later(&self, waker: &Waker) {
@@ -212,8 +218,7 @@ impl LargeReads {
         reservation.bytes += bytes;
         reservation.covers_read = need == Need::Block;
 
-        self.reserved_bytes.fetch_add(bytes, Relaxed);
-        self.shared.update_buffered(0, bytes);
+        self.reserved.add(bytes);
     }
 }
 
@@ -238,7 +243,7 @@ impl ReadGate for LargeReads {
 
 impl ReplyBudget for LargeReads {
     fn take(&self, bytes: usize) -> Option<ReplyCharge> {
-        if self.shared.fits_reply(bytes) { Some(Box::new(self.shared.clone().charge(bytes))) } else { None }
+        if self.shared.fits_reply(bytes) { Some(Box::new(self.shared.charge(bytes))) } else { None }
     }
 
     fn covers(&self, bytes: usize, waker: &Waker) -> bool {
@@ -248,27 +253,12 @@ impl ReplyBudget for LargeReads {
 
     fn release(&self) {
         if let Some(Reservation { bytes, .. }) = lock(&self.reservations).remove(&self.polled_reply()) {
-            self.reserved_bytes.fetch_sub(bytes, Relaxed);
-            self.shared.update_buffered(bytes, 0);
+            self.reserved.release(bytes);
         }
         if self.turn.is_oldest() && !self.is_sending.load(Relaxed) {
             *lock(&self.overdraft) = Overdraft::default();
         }
     }
-}
-
-impl Drop for LargeReads {
-    fn drop(&mut self) {
-        self.shared.update_buffered(self.reserved_bytes.load(Relaxed), 0);
-    }
-}
-
-/// Adds permits to `held`, if that many are free.
-fn acquire(pool: &Arc<Semaphore>, permits: usize, held: &mut Vec<OwnedSemaphorePermit>) -> bool {
-    let Ok(permits) = u32::try_from(permits) else { return false };
-    let Ok(permit) = pool.clone().try_acquire_many_owned(permits) else { return false };
-    held.push(permit);
-    true
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {

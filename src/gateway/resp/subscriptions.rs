@@ -243,7 +243,7 @@ impl Subscriptions {
 
     /// The size of the next portion. The connection takes it once it has less than that left to send.
     pub fn portion_bytes(&self) -> usize {
-        if self.shared.buffered_bytes() < self.shared.budget / 4 { PORTION_BYTES } else { SMALL_PORTION_BYTES }
+        if self.shared.buffered_bytes() < self.shared.budget() / 4 { PORTION_BYTES } else { SMALL_PORTION_BYTES }
     }
 
     /// The next portion of messages, if there are any.
@@ -276,7 +276,7 @@ impl Subscriptions {
     }
 
     fn check_room<'a>(&self, added: impl Iterator<Item = &'a Topic>) -> Result<(), Response> {
-        let bytes_max = SUBSCRIPTIONS_BYTES_MAX.min(self.shared.budget);
+        let bytes_max = SUBSCRIPTIONS_BYTES_MAX.min(self.shared.budget_max);
         if self.shared.subscription_bytes.load(Relaxed) + added.map(Topic::memory_bytes).sum::<usize>() > bytes_max {
             return Err(ErrorCode::OutOfMemory.reply(format!(
                 "the subscriptions at this peer would exceed {bytes_max} bytes: use fewer, or spread them over more peers"

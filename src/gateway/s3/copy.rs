@@ -51,7 +51,7 @@ pub(super) async fn object(call: &mut Call<'_>) -> Answer {
 
     let reservation = call.app.budget.reserve_source();
     slow_document(async move {
-        let reservation = reservation.await;
+        let reservation = reservation.await?;
         let whole = |object: Object, algorithm| {
             reservation.fit_to(&object);
             data(bucket.backend(), 0..object.length(), object, algorithm)
@@ -73,7 +73,7 @@ pub(super) async fn part(call: &mut Call<'_>, upload_id: &str) -> Answer {
     let range = call.request.take_header("x-amz-copy-source-range");
     call.request.finish()?;
 
-    let reservation = call.app.budget.reserve_source().await;
+    let reservation = call.app.budget.reserve_source().await?;
     let object = source.read().await?;
     let id = UploadId::parse(upload_id)?;
     let range = range.map_or(Ok(0..object.length()), |text| parse_source_range(&text, object.length()))?;

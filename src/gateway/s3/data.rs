@@ -2,7 +2,7 @@
 
 use super::body::RequestBody;
 use super::form::File;
-use crate::limits::{HTTP_BODY_DEADLINE_MS, STREAM_PIECE_BYTES};
+use crate::limits::{FREE_BUFFER_BYTES_MAX, HTTP_BODY_DEADLINE_MS, STREAM_PIECE_BYTES};
 use crate::object::writer::ChunkWriter;
 use crate::ops::s3::{Algorithm, Code, Digester, Digests, Error, Payload};
 use crate::server::{LocalClient, Objects, PeerBackend, Source, UploadError};
@@ -59,8 +59,13 @@ impl<S: Source> Data<S> {
 
     async fn gather(&mut self) -> Result<Bytes, Error> {
         let mut bytes = BytesMut::with_capacity(self.length as usize);
+        let ledger = (self.length > FREE_BUFFER_BYTES_MAX as u64).then(|| self.objects.ledger().clone());
         loop {
-            match self.next().await.map_err(source_error)? {
+            let piece = match &ledger {
+                Some(ledger) => ledger.unless_stalled(self.next()).await.ok_or_else(stalled)?,
+                None => self.next().await,
+            };
+            match piece.map_err(source_error)? {
                 Some(piece) if (bytes.len() + piece.len()) as u64 <= self.length => bytes.extend_from_slice(&piece),
                 None if bytes.len() as u64 == self.length => return Ok(bytes.freeze()),
                 _ => return Err(Code::IncompleteBody.because(format!("the data does not have the declared {} bytes", self.length))),

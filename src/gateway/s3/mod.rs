@@ -51,12 +51,11 @@ use super::http::REFUSALS;
 use super::http::connection::{CommandName, serve_client};
 use crate::server::{Ability, Gateway, LocalClient, spawn_boxed};
 use crate::transport::{Socket, host_of};
-use budget::Budget;
+use budget::{Budget, limited_client};
 use expiry::{DueBuckets, expire_objects};
 use routes::App;
 use std::net::SocketAddr;
 use std::rc::Rc;
-use std::sync::Arc;
 use tokio::net::TcpListener;
 
 /// Creates an S3 frontend for the address `listen`. It serves only public buckets without credentials, whatever the other listeners
@@ -76,16 +75,16 @@ pub(crate) fn gateway(listen: String, insecure: bool, mut domains: Vec<Domain>) 
         let due_buckets = DueBuckets::default();
         spawn_boxed(expire_objects(client.clone(), due_buckets.clone()));
 
-        let budget = Arc::new(Budget::new(client.bytes_max()));
         let start_thread = move |client| {
-            let listing_client = budget.limited_client(&client);
-            let client = budget.limited_client(&client);
+            let listing_client = limited_client(&client);
+            let client = limited_client(&client);
+            let budget = Budget(client.ledger().clone());
             let app = Rc::new(App {
                 client,
                 listing_client,
                 buckets: Rc::default(),
                 domains: domains.clone(),
-                budget: budget.clone(),
+                budget,
                 due_buckets: due_buckets.clone(),
             });
             move |socket, address| serve_socket(app.clone(), socket, address, connections_max)

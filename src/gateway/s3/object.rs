@@ -1,6 +1,5 @@
 //! Gets and puts objects.
 
-use super::budget::Budget;
 use super::headers::{set_checksum, take_checksum_kind, take_expected, take_metadata, take_preconditions};
 use super::lifecycle::set_expiration;
 use super::request::invalid;
@@ -11,6 +10,7 @@ use crate::auth::Action;
 use crate::gateway::http::conditional::{RangeSelection, parse_range};
 use crate::gateway::http::connection::Streamed;
 use crate::gateway::http::download::start_body;
+use crate::gateway::http::room::Charged;
 use crate::ops::s3::{
     Attributes, Bucket, Candidate, ChecksumKind, Code, Content, Error, Headers, Object, Payload, Preconditions, Unmet,
 };
@@ -62,10 +62,10 @@ pub(super) async fn get(call: &mut Call<'_>) -> Answer {
     let bucket = call.with_public_rights(bucket, name, is_public);
 
     let budget = &call.app.budget;
-    match get.respond(&bucket, name, budget.read(&bucket, name).await?, budget).await {
+    match get.respond(&bucket, name, budget.read(&bucket, name).await?).await {
         // The object may have been replaced and collected while this request waited for memory.
         Err(error) if error.code == Code::ServiceUnavailable => {
-            Box::pin(get.respond(&bucket, name, budget.read(&bucket, name).await?, budget)).await
+            Box::pin(get.respond(&bucket, name, budget.read(&bucket, name).await?)).await
         }
         answer => answer,
     }
@@ -104,7 +104,7 @@ impl Get {
         request.finish().map(|()| get)
     }
 
-    async fn respond(&self, bucket: &Bucket<LocalClient>, name: &[u8], object: Object, budget: &Budget) -> Answer {
+    async fn respond(&self, bucket: &Bucket<LocalClient>, name: &[u8], object: Object) -> Answer {
         let mut response = empty();
         let length = object.length();
         self.describe(&mut response, &object.attributes);
@@ -139,7 +139,7 @@ impl Get {
         match object.content {
             _ if self.is_head => {}
             Content::Inline(bytes) => {
-                response.extensions_mut().insert(budget.reserved.clone());
+                response.extensions_mut().insert(Charged);
                 *response.body_mut() = bytes.slice(range.start as usize..range.end as usize).into();
             }
             Content::Chunked(manifest) => {

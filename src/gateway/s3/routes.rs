@@ -15,7 +15,7 @@ use crate::gateway::http::meter::{note_keys, note_principal};
 use crate::limits::{LINGER_BYTES_MAX, LINGER_MS};
 use crate::membership::RingReport;
 use crate::ops::s3::{Bucket, Buckets, Code, Error, Payload};
-use crate::server::LocalClient;
+use crate::server::{Charge, LocalClient};
 use crate::system::wall_ms;
 use axum::http::Method;
 use axum::http::header::{EXPECT, ORIGIN};
@@ -26,9 +26,7 @@ use futures_util::future::LocalBoxFuture;
 use http_body_util::BodyExt;
 use hyper::body::{Body, Incoming};
 use std::rc::Rc;
-use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::timeout;
 
 /// The future of one operation. It is boxed, so that the future of a small request is not as large as that of the largest, and the
@@ -43,7 +41,7 @@ pub(super) struct App {
     pub listing_client: LocalClient,
     pub buckets: Rc<Buckets>,
     pub domains: Vec<Domain>,
-    pub budget: Arc<Budget>,
+    pub budget: Budget,
     pub due_buckets: DueBuckets,
 }
 
@@ -58,7 +56,7 @@ pub(super) struct Call<'a> {
     content_hash: String,
     chain: Option<Box<SignatureChain>>,
     /// Held while the request's document is in memory.
-    permit: Option<OwnedSemaphorePermit>,
+    document_memory: Option<Charge>,
 }
 
 impl App {
@@ -170,7 +168,7 @@ impl App {
         note_principal(client.principal());
         let content_hash = found.content_hash;
         let chain = found.chain;
-        Ok(Call { app: self, request, client, is_anonymous, incoming, content_hash, chain, permit: None })
+        Ok(Call { app: self, request, client, is_anonymous, incoming, content_hash, chain, document_memory: None })
     }
 }
 
@@ -183,13 +181,13 @@ impl Call<'_> {
         // Some clients ask for the location before their first request to a bucket.
         let _admission = if may_list && request.parameter("location").is_none() {
             self.client = listing_client.acting_as(self.client.principal().clone());
-            Some(budget.admit_listing().await)
+            Some(budget.admit_listing().await?)
         } else {
             None
         };
 
         let response = self.route().await?;
-        budget.reserve_response(&self.request.method, response).await
+        budget.charge_response(&self.request.method, response).await
     }
 
     async fn route(&mut self) -> Answer {
@@ -315,9 +313,9 @@ impl Call<'_> {
             return Err(Code::MaxMessageLengthExceeded.because(format!("this body may have {bytes_max} bytes, got {length}")));
         }
 
-        let permit = budget.reserve_document(&client, &bucket, length as usize)?;
+        let memory = budget.reserve_document(&client, &bucket, length as usize).await?;
         let (document, _) = data.read_all().await?;
-        self.permit = Some(permit);
+        self.document_memory = memory;
         Ok(document)
     }
 }

@@ -1,26 +1,21 @@
 //! Divides a peer's free memory between the Lua interpreters of all its threads.
 //!
 //! A script can fill its whole limit between two checks, so the limit is set aside before it starts. The pages that it frees stay
-//! resident for a while and serve no other thread, so the next script measures the memory again, and waits for them if it must.
+//! resident for a while and serve no other thread, so the next script measures the memory again, and reclaims them if it must.
 //!
 //! The record cache cannot shrink that fast, so its memory is not free. A script that runs out claims it, and starts over.
 
 use crate::limits::RESP_LIGHT_SCRIPT_MEMORY_MAX;
 use std::cell::Cell;
 use std::fmt::Debug;
-use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicUsize};
 use std::sync::{Arc, OnceLock};
-use std::time::Duration;
 
 /// A script at the serial port may take this much of the reserve, so that a worker can take a job from a full peer.
 const WORKER_BYTES: usize = 7 << 20;
 /// The headroom that a script leaves for the allocator's overhead, and for the least grant of another script.
 const RESERVE_BYTES: usize = 12 << 20;
-/// The memory that may stay resident after a large script, such as the buffers of its connection.
-const LEFTOVER_BYTES: usize = 4 << 20;
-/// The headroom that a script waits for at a peer that had none before the previous one either.
-const AWAITED_BYTES_MIN: usize = 1 << 20;
 /// A script is large if its interpreter grows by this much. Less hardly changes the resident size.
 pub(super) const LARGE_BYTES: usize = 512 << 10;
 
@@ -31,17 +26,11 @@ pub(crate) trait MemoryGauge: Debug + Send + Sync {
 
     fn measure(&self);
 
-    /// True if buffers may grow further, without making the peer evict keys or refuse writes.
-    fn has_spare_memory(&self) -> bool;
-
     /// Makes the allocator give up the empty pages that it keeps for the calling thread.
     fn release_thread_pages(&self);
 
-    /// Blocks the thread until the headroom is this large, or the allocator should have returned the pages that are free now.
-    fn await_headroom(&self, bytes: usize);
-
-    /// How long the allocator keeps free pages. `None` if that is too long to wait, in which case the peer has the room for them.
-    fn purge_delay(&self) -> Option<Duration>;
+    /// Makes the allocator return all free pages, and measures.
+    fn reclaim(&self);
 
     /// Empties the record cache for a while, and blocks the thread until its memory has been added to `headroom`. False if the
     /// cache has hardly any.
@@ -54,8 +43,8 @@ pub(crate) struct Grants {
     gauge: OnceLock<Arc<dyn MemoryGauge>>,
     /// The sum of the grants of the running scripts.
     granted_bytes: AtomicUsize,
-    /// The headroom before a large script that has ended, or zero once the next script has measured.
-    headroom_before_large: AtomicUsize,
+    /// True from the end of a large script until the next script has measured.
+    has_large_ended: AtomicBool,
     /// The memory in use by the running script of the serial port.
     serial_bytes: AtomicUsize,
     /// That of the large scripts of the sharded port.
@@ -127,15 +116,12 @@ impl Grants {
     }
 
     fn current_headroom(&self, gauge: &dyn MemoryGauge, wanted: usize) -> usize {
-        if self.headroom_before_large.load(Relaxed) > 0 {
-            let earlier = self.headroom_before_large.swap(0, Relaxed);
+        let follows_large = self.has_large_ended.swap(false, Relaxed);
+        if follows_large || self.used_bytes() > LARGE_BYTES {
             gauge.measure();
-            if share_of(gauge.headroom()) < wanted {
-                let leftover = (earlier / 8).min(LEFTOVER_BYTES);
-                gauge.await_headroom((earlier - leftover).max(AWAITED_BYTES_MIN));
-            }
-        } else if self.used_bytes() > LARGE_BYTES {
-            gauge.measure();
+        }
+        if follows_large && share_of(gauge.headroom()) < wanted {
+            gauge.reclaim();
         }
         gauge.headroom()
     }
@@ -173,7 +159,7 @@ impl Drop for Grant {
             && self.is_large.get()
         {
             gauge.release_thread_pages();
-            self.grants.headroom_before_large.fetch_max(self.headroom.max(1), Relaxed);
+            self.grants.has_large_ended.store(true, Relaxed);
         }
         self.grants.granted_bytes.fetch_sub(self.bytes, Relaxed);
     }
@@ -190,7 +176,7 @@ mod tests {
     struct Process {
         free_pages: AtomicUsize,
         measured: AtomicUsize,
-        waits: AtomicUsize,
+        reclaims: AtomicUsize,
     }
 
     impl MemoryGauge for Process {
@@ -202,20 +188,12 @@ mod tests {
             self.measured.store(self.free_pages.load(Relaxed), Relaxed);
         }
 
-        fn has_spare_memory(&self) -> bool {
-            true
-        }
-
         fn release_thread_pages(&self) {}
 
-        fn await_headroom(&self, _: usize) {
-            self.waits.fetch_add(1, Relaxed);
+        fn reclaim(&self) {
+            self.reclaims.fetch_add(1, Relaxed);
             self.free_pages.store(0, Relaxed);
             self.measure();
-        }
-
-        fn purge_delay(&self) -> Option<Duration> {
-            None
         }
 
         fn claim_cache(&self, _: usize) -> bool {
@@ -258,8 +236,8 @@ mod tests {
     }
 
     #[test]
-    fn a_script_waits_for_the_pages_of_a_large_one_only_if_it_may_need_them() {
-        for (used_mib, waits) in [(1, 0), (40, 0), (60, 1)] {
+    fn a_script_reclaims_the_pages_of_a_large_one_only_if_it_may_need_them() {
+        for (used_mib, reclaims) in [(1, 0), (40, 0), (60, 1)] {
             let process = Arc::new(Process::default());
             let grants = Arc::new(Grants::default());
             grants.set_gauge(process.clone());
@@ -272,7 +250,7 @@ mod tests {
             for _ in 0..2 {
                 assert_eq!(grants.grant(32 * MIB, 0, true).bytes, 32 * MIB);
             }
-            assert_eq!(process.waits.load(Relaxed), waits);
+            assert_eq!(process.reclaims.load(Relaxed), reclaims);
         }
     }
 }

@@ -1,7 +1,8 @@
 //! Recognizes large reads before they start.
 //!
 //! A frontend cannot know the size of a reply in advance, and runs many reads at once. So it submits each as if it were small. One
-//! that turns out to be large is handed back without any work, and runs when its client and the peer have room for it.
+//! that turns out to be large is handed back without any work, and runs when its client and the peer have room for it. The same
+//! happens to one of medium size, but only while many of those are running.
 //!
 //! Only an owner of the key knows its size. It paces the large reads that other peers forward, and those learn the size from the
 //! reply.
@@ -10,10 +11,10 @@ use super::forward::Forwarding;
 use super::operation::ReplyTo;
 use super::read_mode::ReadMode;
 use crate::consensus::{ConsensusMessage, Proposal};
-use crate::limits::{FORWARDED_REPLY_SHARE, LARGE_READ_COST_MIN, REPLY_BYTES_PER_COST, SILENCE_MS};
+use crate::limits::{FORWARDED_REPLY_SHARE, LARGE_READ_COST_MIN, REPLY_BYTES_PER_COST, RESERVED_READ_COST_MIN, SILENCE_MS};
 use crate::message::channel::ChannelCall;
 use crate::message::values::BriefReply;
-use crate::message::{Lsn, OperationId, Part, Reply, Request, TransactionRequest, is_chunk_key};
+use crate::message::{FetchMode, Lsn, OperationId, Part, Reply, Request, TransactionRequest, is_chunk_key};
 use crate::peer::cluster::Cluster;
 use crate::peer::env::Cx;
 use crate::peer::replica::Replica;
@@ -79,12 +80,16 @@ pub(super) fn leave_out(cx: &mut Cx<'_>, to: ReplyTo, forwarding: &Forwarding, c
     true
 }
 
-/// The cost of a call if it is a large read, and otherwise `None`. A call for several whole values is never large, because it
-/// leaves out the large ones.
-pub(in crate::peer) fn large_read_cost(cluster: &Cluster, replica: &mut Replica, call: &Call) -> Option<usize> {
+/// The cost of what a call reads; `None` if that is too little to reserve. A call for several whole values has none, because it
+/// leaves out those that do not fit.
+pub(in crate::peer) fn read_cost(cluster: &Cluster, replica: &mut Replica, call: &Call) -> Option<usize> {
     match call {
         Call::Reads(keys) if keys.len() == 1 => cost_of_part(cluster, replica, &keys[0], || Part::Whole),
         Call::Request(Request::Read(read)) => cost_of_part(cluster, replica, &read.key, || read.part.clone()),
+        // The coordinator holds the entry of each owner.
+        Call::Request(Request::Why(why)) => Some(
+            cost_of_part(cluster, replica, &why.key, || Part::Whole)? * cluster.owners_of(cluster.partition_of(&why.key)).len(),
+        ),
         _ => cost_of_transaction(cluster, replica, call.transaction()?),
     }
 }
@@ -98,7 +103,7 @@ pub(in crate::peer) fn cost_of_channel_call(call: &ChannelCall, subscription_byt
     (matches!(call, ChannelCall::ListTopics) && cost >= LARGE_READ_COST_MIN).then_some(cost)
 }
 
-/// The id, the cost and the timeout (milliseconds, or 0) of a large read that another peer forwards in this message.
+/// The id, the cost and the timeout (milliseconds, or 0) of a large read that another peer forwards or fetches in this message.
 #[inline]
 pub(in crate::peer) fn forwarded_large_read(
     cluster: &Cluster,
@@ -111,7 +116,11 @@ pub(in crate::peer) fn forwarded_large_read(
             if let Some(Request::Read(read)) = message.request()
                 && !is_chunk_key(&read.key) =>
         {
-            Some((message.id, cost_of_part(cluster, replica, &read.key, || read.part.clone())?, read.deadline_ms))
+            let cost = cost_of_part(cluster, replica, &read.key, || read.part.clone()).filter(is_large)?;
+            Some((message.id, cost, read.deadline_ms))
+        }
+        PeerMessage::Fetch(fetch) if fetch.mode != FetchMode::Dots && !is_chunk_key(&fetch.key) => {
+            Some((fetch.operation, cost_of_part(cluster, replica, &fetch.key, || Part::Whole).filter(is_large)?, 0))
         }
         PeerMessage::Consensus(messages) if let [message] = &messages[..] => proposed_large_read(cluster, replica, message),
         _ => None,
@@ -127,7 +136,7 @@ pub(in crate::peer) fn proposed_large_read(
 ) -> Option<(OperationId, usize, u32)> {
     match message {
         ConsensusMessage::Propose(Proposal { id, transaction, .. }) if transaction.is_read_only() => {
-            Some((*id, cost_of_transaction(cluster, replica, transaction)?, transaction.deadline_ms))
+            Some((*id, cost_of_transaction(cluster, replica, transaction).filter(is_large)?, transaction.deadline_ms))
         }
         _ => None,
     }
@@ -140,15 +149,25 @@ fn cost_of_transaction(cluster: &Cluster, replica: &mut Replica, transaction: &T
     reads.filter_map(|read| cost_of_part(cluster, replica, &read.key, || read.part.clone())).reduce(usize::saturating_add)
 }
 
-/// The cost of reading a whole key, if that is a large read.
+/// True for the cost of a large read.
+#[inline]
+pub(super) fn is_large(cost: &usize) -> bool {
+    *cost >= LARGE_READ_COST_MIN
+}
+
+/// The cost of reading a whole key; `None` if that is too little to reserve.
 #[inline]
 pub(super) fn cost_of_value(replica: &Replica, partition: PartitionId, key: &[u8], lookup: LookupHint) -> Option<usize> {
-    Some(replica.store().read_cost(partition, key, lookup)).filter(|cost| *cost >= LARGE_READ_COST_MIN)
+    Some(replica.store().read_cost(partition, key, lookup)).filter(|cost| *cost >= RESERVED_READ_COST_MIN)
 }
 
 fn cost_of_part(cluster: &Cluster, replica: &mut Replica, key: &Bytes, part: impl FnOnce() -> Part) -> Option<usize> {
     let partition = cluster.partition_to_serve(key).ok().filter(|partition| cluster.is_owner(*partition))?;
     let cost = cost_of_value(replica, partition, key, LookupHint::default())?;
+
+    if !is_large(&cost) {
+        return matches!(part(), Part::Whole | Part::Path(_)).then_some(cost);
+    }
 
     let (mode, path) = ReadMode::of(part()).ok()?;
     if matches!(mode, ReadMode::Snapshot { .. }) {
@@ -160,20 +179,20 @@ fn cost_of_part(cluster: &Cluster, replica: &mut Replica, key: &Bytes, part: imp
     }
 
     let members = members_read(&mode);
-    let is_large = match mode {
+    let reads_all = match mode {
         ReadMode::Value => path.is_root(),
         ReadMode::Snapshot { .. } | ReadMode::Prior(_) => false,
         ReadMode::Sample(paths) => paths.iter().any(|path| path.is_root()),
         ReadMode::Cardinality { query: MemberQuery::Page(page), .. } => page.members > SMALL_MEMBERS_MAX,
         ReadMode::Cardinality { query: MemberQuery::Ranks(query), .. } => is_long_range(cluster, replica, partition, key, *query),
     };
-    if is_large {
+    if reads_all {
         return Some(cost);
     }
 
     // A few long members cost as much as a string of their size.
     let bytes = replica.store().largest_leaf(partition, key).map_or(cost, |largest| cost.min(members.saturating_mul(largest)));
-    Some(bytes / REPLY_BYTES_PER_COST).filter(|cost| *cost >= LARGE_READ_COST_MIN)
+    Some(bytes / REPLY_BYTES_PER_COST).filter(is_large)
 }
 
 /// The most members that a read of a few of them returns, with the one that shows the collection's type.

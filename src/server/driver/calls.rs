@@ -9,6 +9,7 @@ use crate::membership::AdminRequest;
 use crate::message::changes::ChangesResult;
 use crate::message::{Failure, FailureKind, Reply, Request, TransactionResult};
 use crate::peer::{Call, Event, Origin, Response};
+use crate::server::NoRoom;
 use crate::server::clock::PauseDetector;
 use crate::server::completions::Recipient;
 use crate::wire::{self, WireError};
@@ -57,13 +58,6 @@ impl Driver {
             && let Some(reply) = self.answer_for_process(request)
         {
             return self.end_request(client, |out| wire::encode_admin_reply(id, &reply, out));
-        }
-
-        if self.phase == Phase::Serving
-            && let Some(cost) = self.peer.large_read_cost(&call)
-            && let Some(state) = self.clients.get_mut(slot_key(client))
-        {
-            state.large_reads.add(id, cost);
         }
         self.admit_for(requester, from, NATIVE, call);
     }
@@ -182,10 +176,16 @@ impl Driver {
         if let Some(recipient) = Recipient::of(to) {
             return self.frontends.completions.push(recipient, to.request, response);
         }
-        if let Some(state) = self.clients.get_mut(slot_key(to.client)) {
-            // The flush of the response resumes the connection's reader.
-            state.large_reads.release(to.request);
+        // The flush of the response resumes the connection's reader.
+        let Some(state) = self.clients.get_mut(slot_key(to.client)) else { return };
+        let unsent_bytes = state.connection.queued_bytes();
+        if !state.reservations.release(to.request) && !self.has_room_for(unsent_bytes, response) {
+            *response = match response {
+                Response::Changes(_) => Response::Changes(Box::new(Err(NoRoom.into()))),
+                _ => Response::Request(Reply::Failed(NoRoom.into())),
+            };
         }
+
         match response {
             Response::Request(reply) => self.deliver_reply(to, reply),
             Response::Transaction(reply) => self.queue_reply(to.client, |out| encode_transaction_reply(to.request, reply, out)),

@@ -1,10 +1,10 @@
-//! Paces the large reads that another peer forwards. That peer cannot know their size, and may send thousands at once. Their
+//! Paces the large reads that another peer forwards, or for which it fetches a value. That peer cannot know their size, and may send thousands at once. Their
 //! replies would overflow the link, so each waits until the link has room. Other messages pass it.
 
 use super::Driver;
 use crate::consensus::{ConsensusMessage, FailedProposal};
 use crate::limits::{FORWARDED_REPLY_SHARE, REPLY_BYTES_PER_COST, REPLY_WINDOW_BYTES};
-use crate::message::OperationId;
+use crate::message::{Fetch, OperationId};
 use crate::peer::{Event, PeerMessage};
 use crate::ring::MemberId;
 use crate::vclock::Generation;
@@ -49,6 +49,12 @@ impl Driver {
         let Some((id, cost, deadline_ms)) = large else { return self.enqueue(event) };
         let Some(link) = self.links.get_mut(&from) else { return };
 
+        // A fetch that is sent again while it waits needs only one reply.
+        if let Some(fetch) = fetch_in(&event)
+            && link.reads.waiting.iter().any(|(read, waiting)| read.id == id && fetch_in(waiting) == Some(fetch))
+        {
+            return;
+        }
         link.reads.waiting.push_back((Read { id, bytes: REPLY_BYTES_PER_COST * cost, deadline_ms, sent_at: None }, event));
         self.has_forwarded_reads = true;
         self.signals.request_flush();
@@ -73,7 +79,7 @@ impl Driver {
         }
 
         if let Some(link) = to.first().and_then(|member| self.links.get_mut(member))
-            && let Some(read) = link.reads.running.iter_mut().find(|read| read.id == answered)
+            && let Some(read) = link.reads.running.iter_mut().find(|read| read.id == answered && read.sent_at.is_none())
         {
             read.sent_at = Some(link.connection.written_bytes() + link.connection.urgent_bytes() as u64);
         }
@@ -122,4 +128,8 @@ impl Driver {
             }
         }
     }
+}
+
+fn fetch_in(event: &Event) -> Option<&Fetch> {
+    if let Event::Message { message: PeerMessage::Fetch(fetch), .. } = event { Some(fetch) } else { None }
 }

@@ -2,13 +2,16 @@
 
 use super::Driver;
 use crate::limits;
+use crate::ops::redis::MemoryGauge;
 use crate::server::memory_guard::Sample;
-use crate::server::metrics;
-use crate::server::resident::ResidentGauge;
+use crate::server::resident::{CollectFreePages, ResidentGauge, resident_bytes};
+use crate::storage::Memory;
 use std::sync::Arc;
 
 /// Serial values can change completely within a second, so the guard needs many samples in that time.
 const SAMPLE_INTERVAL_MS: u64 = 20;
+/// The allocator returns free pages only while it is in use, so a peer that is idle or refuses writes asks it at this interval.
+const COLLECT_INTERVAL_MS: u64 = 200;
 /// The allocator takes about this long to return freed memory. A record cache that was fitted more often would shrink to nothing.
 const CACHE_FIT_INTERVAL_MS: u64 = 1_000;
 /// Approximate upper bound on the memory of an idle client connection.
@@ -16,8 +19,8 @@ const CONNECTION_BYTES: usize = 24 << 10;
 
 impl Driver {
     /// Call this only if the process holds no application, whose memory would count as the peer's.
-    pub(in crate::server) fn guard_resident_size(&mut self) {
-        let gauge = Arc::new(ResidentGauge::new(self.peer.store().memory().bytes_max));
+    pub(in crate::server) fn guard_resident_size(&mut self, collect: CollectFreePages) {
+        let gauge = Arc::new(ResidentGauge::new(self.peer.store().memory().bytes_max, collect));
         if gauge.sample().is_some() {
             self.frontends.monitor().scripts.grants.set_gauge(gauge.clone());
             self.resident = Some(gauge);
@@ -26,8 +29,8 @@ impl Driver {
 
     pub(super) fn review_memory(&mut self, now_ms: u64) {
         let links: usize = self.links.values().map(|link| link.connection.queued_bytes()).sum();
-        let streams = self.frontends.objects().fit_budget(self.peer.store().spare_memory());
-        let buffers = self.unsent.bytes() + self.partial_frames.bytes() + links + streams + self.frontends.buffered_bytes();
+        self.internal.set(links + self.frontends.monitor().scripts.grants.needed_bytes());
+        let buffers = self.ledger.total();
         let connections = self.clients.len() * CONNECTION_BYTES + self.peer.channel_stats().memory_bytes;
         let eviction = if self.peer.has_cache() { limits::MEMORY_BYTES_FOR_EVICTION } else { 0 };
         let overhead = limits::MEMORY_BYTES_BASELINE + eviction + connections;
@@ -46,13 +49,21 @@ impl Driver {
         }
 
         let free_bytes = self.peer.store().memory_for_new_keys() + serial.unused;
-        self.frontends.monitor().scripts.set_working_bytes(self.memory_guard.working_bytes(free_bytes));
+        let working_bytes = self.memory_guard.working_bytes(free_bytes);
+        self.frontends.monitor().scripts.set_working_bytes(working_bytes);
+        self.ledger.fit_pool(working_bytes);
+        self.frontends.objects().fit_budget();
     }
 
     fn sample_memory(&mut self, now_ms: u64, buffers: usize) {
         let Some(gauge) = &self.resident else { return };
-        let cached = self.peer.store().memory().cached;
+        let Memory { bytes_max, cached, .. } = self.peer.store().memory();
         gauge.set_cached(cached);
+        if now_ms >= self.collected_ms + COLLECT_INTERVAL_MS {
+            self.collected_ms = now_ms;
+            let is_near_limit = gauge.headroom() < bytes_max - Memory::measured_max(bytes_max);
+            if is_near_limit { gauge.reclaim() } else { gauge.release_thread_pages() }
+        }
         let Some(resident) = gauge.sample() else { return };
 
         let serial = self.frontends.serial_usage();
@@ -75,7 +86,7 @@ impl Driver {
         if self.resident.as_ref().is_some_and(|gauge| gauge.is_cache_claimed()) {
             self.peer.set_resident_memory(usize::MAX);
         } else if now_ms >= self.cache_fitted_ms + CACHE_FIT_INTERVAL_MS
-            && let Some(resident) = metrics::resident_bytes()
+            && let Some(resident) = resident_bytes()
         {
             self.cache_fitted_ms = now_ms;
             let burst = burst_margin(self.peer.store().memory().bytes_max).saturating_sub(buffers);

@@ -23,16 +23,17 @@ pub(crate) use addresses::ClientRouting;
 
 use super::access::{Access, Principal, TokenReplica};
 use super::clock::Clock;
-use super::connection::{BufferBudget, Connection};
+use super::connection::Connection;
 use super::disk::DiskThreads;
 use super::file_disk::free_bytes;
 use super::frontends::Frontends;
 use super::last_backup::LastBackup;
+use super::ledger::{Charge, Class, Ledger};
 use super::link_input::LinkInput;
 use super::local_client::Usage;
 use super::memory_guard::MemoryGuard;
 use super::metrics::{self, Queues, RequestMetrics, StepMetrics, slot_key};
-use super::resident::ResidentGauge;
+use super::resident::{ResidentGauge, resident_bytes};
 use super::survey::SurveyRequests;
 use crate::limits;
 use crate::membership::SharedOptions;
@@ -45,6 +46,7 @@ use crate::wire::BatchRecord;
 use addresses::RedisDirectory;
 use forwarded_reads::ForwardedReads;
 use reservations::Reservations;
+use send_queues::Pace;
 use slotmap::{DefaultKey, Key, SlotMap};
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -108,22 +110,26 @@ pub(super) struct Driver {
     disk: Option<DiskThreads>,
     /// Hashes of the refusal reasons already logged.
     logged_refusals: BTreeSet<u64>,
-    /// A link with more unsent bytes is closed, unless its frames are very large.
+    /// A link with more unsent bytes is closed, unless its member keeps up or its frames are very large.
     link_queue_bytes_max: usize,
+    /// True while clients' writes wait for a link.
+    pub(super) has_congested_link: bool,
     /// `None` if the resident size includes an application, in which case the guard gets no samples.
     resident: Option<Arc<ResidentGauge>>,
     memory_guard: MemoryGuard,
     /// When the resident size was last measured, in monotonic milliseconds.
     sampled_ms: u64,
+    /// When the allocator was last asked for its free pages, in monotonic milliseconds.
+    collected_ms: u64,
     /// When the record cache was last fitted to the resident size, in monotonic milliseconds.
     cache_fitted_ms: u64,
     /// When the frontends' alarms and windows were last brought up to date, in monotonic milliseconds.
     reviewed_ms: u64,
     /// When the calls that have partly ended were last reported, in monotonic milliseconds.
     reported_ms: u64,
-    /// Bytes of unsent responses and of partially received frames, across all clients.
-    pub(super) unsent: BufferBudget,
-    pub(super) partial_frames: BufferBudget,
+    pub(super) ledger: Arc<Ledger>,
+    /// The memory of links, scripts and the change feed.
+    internal: Charge,
 }
 
 /// The server's shutdown phase.
@@ -139,7 +145,7 @@ enum Phase {
 struct ClientState {
     connection: Rc<Connection>,
     in_flight: usize,
-    large_reads: Reservations,
+    reservations: Reservations,
     principal: Principal,
     wants_step_back_notices: bool,
     /// Makes the connection's task dismiss the client. `None` once used.
@@ -169,6 +175,7 @@ struct LinkState {
     /// The digest of the token table that the member last reported as stored; 0 until then.
     stored_tokens: u64,
     reads: ForwardedReads,
+    pace: Pace,
 }
 
 impl Driver {
@@ -187,7 +194,7 @@ impl Driver {
         }
 
         let memory_bytes = peer.store().memory().bytes_max;
-        let limit = buffer_limit(memory_bytes);
+        let ledger = frontends.objects().ledger().clone();
         Driver {
             me: peer.identity().member,
             peer,
@@ -224,15 +231,17 @@ impl Driver {
             has_stepped_back: false,
             disk: Some(disk),
             logged_refusals: BTreeSet::new(),
-            link_queue_bytes_max: limits::LINK_QUEUE_BYTES_MAX.min(limit),
+            link_queue_bytes_max: limits::LINK_QUEUE_BYTES_MAX.min(memory_bytes / 8),
+            has_congested_link: false,
             resident: None,
             memory_guard: MemoryGuard::new(memory_bytes),
             sampled_ms: 0,
+            collected_ms: 0,
             cache_fitted_ms: 0,
             reviewed_ms: 0,
             reported_ms: 0,
-            unsent: BufferBudget::with_limit(limits::UNSENT_BYTES_MAX.min(limit)),
-            partial_frames: BufferBudget::with_limit(limits::PARTIAL_FRAMES_BYTES_MAX.min(limit)),
+            internal: ledger.charge(Class::Internal, 0),
+            ledger,
         }
     }
 
@@ -246,6 +255,7 @@ impl Driver {
 
         let now = self.clock.now();
         let now_ms = now.monotonic_ms;
+        self.review_links(now_ms);
         self.start_forwarded_reads(now_ms);
         if now_ms >= self.reported_ms + PARTIAL_REPORT_INTERVAL_MS {
             self.reported_ms = now_ms;
@@ -308,11 +318,11 @@ impl Driver {
             return None;
         }
 
-        let large_reads = Reservations::new(self.unsent.clone());
+        let reservations = Reservations::default();
         let mut state = ClientState {
             connection,
             in_flight: 0,
-            large_reads,
+            reservations,
             principal,
             wants_step_back_notices: false,
             dismiss: Some(dismiss),
@@ -353,7 +363,8 @@ impl Driver {
             connections: std::iter::once((NATIVE, self.clients.len())).chain(self.frontends.connections()).collect(),
             held_replies: self.held_replies.len(),
             held_messages: self.held_messages.len(),
-            unsent_bytes: self.unsent.bytes(),
+            unsent_bytes: self.clients.values().map(|state| state.connection.queued_bytes()).sum(),
+            ledger: &self.ledger,
             measured_memory_bytes: self.memory_guard.measured_bytes(),
             steps: &self.step_metrics,
             // The store measures it only as it writes, and so would miss the files of other programs.
@@ -378,7 +389,7 @@ impl Driver {
     pub(super) fn usage(&self) -> Usage {
         let store = self.peer.store();
         let accounted_bytes = self.peer.held_memory_in_use() + store.memory().cached;
-        let resident_bytes = metrics::resident_bytes().unwrap_or(accounted_bytes) as u64;
+        let resident_bytes = resident_bytes().unwrap_or(accounted_bytes) as u64;
         Usage {
             resident_bytes,
             keys: store.keys(),
@@ -388,20 +399,6 @@ impl Driver {
             evicted_keys: self.peer.evicted_keys(),
             databases: store.database_sizes(),
         }
-    }
-
-    /// Backpressure: false while the client has too many requests or large reads in flight, or is not reading its responses.
-    pub(super) fn may_read(&self, client: u64) -> bool {
-        self.clients.get(slot_key(client)).is_none_or(|state| {
-            let unsent = state.connection.queued_bytes();
-            let expected = state.large_reads.bytes();
-            let has_room = if self.unsent.is_exceeded() {
-                unsent == 0 && expected == 0
-            } else {
-                unsent < limits::CLIENT_PAUSE_BYTES && expected < limits::REPLY_WINDOW_BYTES
-            };
-            state.in_flight < limits::CLIENT_IN_FLIGHT_MAX && has_room
-        })
     }
 
     /// Registers a link, replacing any existing one to that member, and returns its number for `remove_link`. Returns `None` if
@@ -429,6 +426,7 @@ impl Driver {
                 http_address: None,
                 stored_tokens: 0,
                 reads: ForwardedReads::default(),
+                pace: Pace::default(),
             },
         );
         tracing::info!(member = %remote.member, name = %remote.name, protocol, "link up");
@@ -545,11 +543,6 @@ impl Driver {
         }
         self.unflushed.clear();
     }
-}
-
-/// The limit for each kind of connection buffer, given the process's memory limit. Buffer use shrinks the cache.
-pub(super) fn buffer_limit(memory_bytes: usize) -> usize {
-    memory_bytes / 8
 }
 
 /// Interval at which the frontends' alarms and windows are brought up to date.

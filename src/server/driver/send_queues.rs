@@ -1,14 +1,25 @@
-//! Queues the frames that `link` chooses on the members' connections.
+//! Queues the frames that `link` chooses on the members' connections, and keeps those queues short.
+//!
+//! While a queue is more than half full, clients' writes wait. The link is closed only if its member does not keep up: it is frozen,
+//! cut off or has stepped back. Writes then go on without it, and leave hints.
 
 use super::{Driver, LinkState};
 use crate::consensus::ConsensusMessage;
+use crate::limits::{LINK_PACE_BYTES, LINK_PACE_MS};
 use crate::link::SendQueues;
 use crate::message::forwarding::ForwardBody;
 use crate::peer::PeerMessage;
 use crate::ring::MemberId;
-use crate::server::connection::{Connection, queue_for_all};
+use crate::server::connection::queue_for_all;
 use crate::wire::{BatchRecord, WireError};
 use bytes::BytesMut;
+
+/// When a member has last taken [`LINK_PACE_BYTES`] of its queue, or had a short one.
+#[derive(Default)]
+pub(super) struct Pace {
+    at_ms: u64,
+    written_bytes: u64,
+}
 
 impl SendQueues for Driver {
     #[inline]
@@ -17,11 +28,10 @@ impl SendQueues for Driver {
     }
 
     fn queue_record(&mut self, to: &[MemberId]) {
-        for (member, LinkState { connection, .. }) in to.iter().filter_map(|member| self.links.get_key_value(member)) {
+        for LinkState { connection, .. } in to.iter().filter_map(|member| self.links.get(member)) {
             if connection.queue_record(&self.record) {
                 self.unflushed.push(connection.clone());
             }
-            self.close_if_overflowing(*member, connection);
         }
     }
 
@@ -34,7 +44,6 @@ impl SendQueues for Driver {
                 self.unflushed.push(link.connection.clone());
             }
         }
-        self.close_overflowing_links(to);
     }
 
     /// Skips members without a link: the peer has had a `LinkDown` for them and uses other replicas.
@@ -44,15 +53,14 @@ impl SendQueues for Driver {
             |out| report_oversized(to, encode(out)),
             |connection| self.unflushed.push(connection.clone()),
         );
-        self.close_overflowing_links(to);
     }
 
     #[inline]
     fn on_queued(&mut self, to: &[MemberId], message: &PeerMessage) {
-        if let PeerMessage::Forwarding(reply) = message
-            && matches!(reply.body, ForwardBody::Reply(_))
-        {
-            self.end_forwarded_read(to, reply.id);
+        match message {
+            PeerMessage::Forwarding(reply) if matches!(reply.body, ForwardBody::Reply(_)) => self.end_forwarded_read(to, reply.id),
+            PeerMessage::Fetched(fetched) => self.end_forwarded_read(to, fetched.operation),
+            _ => {}
         }
     }
 
@@ -63,18 +71,26 @@ impl SendQueues for Driver {
 }
 
 impl Driver {
+    /// Finds the links for which writes must wait, and closes those that overflow.
     #[inline]
-    fn close_overflowing_links(&self, to: &[MemberId]) {
-        for (member, link) in to.iter().filter_map(|member| self.links.get_key_value(member)) {
-            self.close_if_overflowing(*member, &link.connection);
-        }
-    }
+    pub(super) fn review_links(&mut self, now_ms: u64) {
+        self.has_congested_link = false;
+        for (member, LinkState { connection, pace, .. }) in &mut self.links {
+            let is_long = connection.queued_bytes() > self.link_queue_bytes_max / 2;
+            if !is_long || connection.written_bytes() >= pace.written_bytes + LINK_PACE_BYTES {
+                *pace = Pace { at_ms: now_ms, written_bytes: connection.written_bytes() };
+            }
+            if !is_long {
+                continue;
+            }
 
-    #[inline]
-    fn close_if_overflowing(&self, member: MemberId, connection: &Connection) {
-        if connection.is_overflowing(self.link_queue_bytes_max) {
-            tracing::warn!(%member, "closed a link: the peer is not reading its messages");
-            connection.close();
+            if now_ms < pace.at_ms + LINK_PACE_MS && !self.peer.stepped_back_members().contains(member) {
+                self.has_congested_link = true;
+                connection.request_flush_on_progress(self.signals.clone());
+            } else if connection.is_overflowing(self.link_queue_bytes_max) {
+                tracing::warn!(%member, "closed a link: the peer is not reading its messages");
+                connection.close();
+            }
         }
     }
 }

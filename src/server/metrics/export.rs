@@ -12,9 +12,11 @@ use crate::object::ObjectUsage;
 use crate::ops::redis::{DatabaseUsage, SerialUsage};
 use crate::peer::{Load, Now, Peer, TransactionStats};
 use crate::ring::MemberId;
+use crate::server::Ledger;
 use crate::server::access::Access;
 use crate::server::disk::DiskMetrics;
 use crate::server::names::DisplayNames;
+use crate::server::resident::resident_bytes;
 use crate::storage::Store;
 use crate::system::CpuTime;
 use prometheus_client::encoding::text::encode;
@@ -40,6 +42,7 @@ pub(in crate::server) struct Queues<'a> {
     pub held_messages: usize,
     /// Response bytes queued for clients.
     pub unsent_bytes: usize,
+    pub ledger: &'a Ledger,
     /// Open uploads and downloads, and the memory reserved for them.
     pub streams: usize,
     pub stream_bytes: usize,
@@ -276,6 +279,8 @@ fn queue_depths(scrape: &mut Scrape, queues: &Queues<'_>, status: &Status, load:
     scrape.gauge("held_replies", "Responses waiting for the local disk", queues.held_replies as u64);
     scrape.gauge("held_messages", "Peer messages waiting for the local disk", queues.held_messages as u64);
     scrape.bytes("unsent", "Responses buffered for clients", queues.unsent_bytes as u64);
+    let balances = queues.ledger.balances().map(|(class, bytes)| (class.to_string(), bytes as i64));
+    scrape.gauges("buffer_bytes", "Memory that is held or reserved for clients", "class", balances);
     scrape.bytes("log_pending", "Records waiting to be written to the WAL", pending_bytes as u64);
     scrape.gauge("retries_remembered", "Writes in the dedup table", load.retries as u64);
     scrape.gauge("healings", "Corrupt records being repaired from other owners", load.healings as u64);
@@ -523,11 +528,4 @@ fn process() -> String {
         append("process_cpu_seconds", "counter", "CPU time used by this process", "_total", seconds);
     }
     text
-}
-
-/// Resident set size in bytes; `None` on systems without `/proc`.
-pub(in crate::server) fn resident_bytes() -> Option<usize> {
-    let text = std::fs::read_to_string("/proc/self/status").ok()?;
-    let line = text.lines().find_map(|line| line.strip_prefix("VmRSS:"))?;
-    Some(line.split_whitespace().next()?.parse::<usize>().ok()? * 1024)
 }

@@ -4,6 +4,6 @@ mod export;
 mod requests;
 mod steps;
 
-pub(super) use export::{Queues, render, resident_bytes};
+pub(super) use export::{Queues, render};
 pub(super) use requests::{LogLimiter, RequestId, RequestMetrics, histogram, slot_key};
 pub(super) use steps::StepMetrics;

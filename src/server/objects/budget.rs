@@ -1,9 +1,10 @@
-//! Each stream's handle on the shared [`Ledger`], which adds the clock and the waiting.
+//! Each stream's handle on the shared [`Schedule`], which adds the clock and the waiting.
 
-use super::ledger::{Direction, IDLE_TIMEOUT, Ledger, State, Stream};
+use super::schedule::{Direction, IDLE_TIMEOUT, Schedule, State, Stream};
 use crate::message::{Failure, FailureKind};
+use crate::server::{Charge, Class, Ledger};
 use slotmap::DefaultKey;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use tokio::sync::Notify;
 use tokio::time::{Instant, timeout, timeout_at};
@@ -14,17 +15,12 @@ const EVICTION_DELAY: Duration = Duration::from_millis(100);
 /// How long a refused stream is reported.
 const REFUSAL_MEMORY: Duration = Duration::from_secs(60);
 
-/// Streams get at most 1/n of the process's memory.
-const CEILING_SHARE: usize = 4;
-/// Streams always get 1/n of the process's memory, out of the store's reserve for untracked memory, so that a full peer still
-/// serves downloads.
-const FLOOR_SHARE: usize = 32;
-
 /// The memory of all streams.
 #[derive(Clone, Debug)]
 pub(super) struct Budget {
-    ledger: Arc<Mutex<Ledger>>,
-    memory_bytes: usize,
+    pub ledger: Arc<Ledger>,
+    /// The charge is for all that the schedule has admitted.
+    shared: Arc<Mutex<(Schedule, Charge)>>,
 }
 
 /// One stream's part of the memory budget, released when it is dropped.
@@ -36,20 +32,16 @@ pub struct Reservation {
 }
 
 impl Budget {
-    /// `memory_bytes` is the limit of the whole process.
-    pub fn new(memory_bytes: usize) -> Budget {
-        let budget = Budget { ledger: Arc::default(), memory_bytes };
-        budget.fit(memory_bytes, 1);
+    pub fn new(ledger: Arc<Ledger>) -> Budget {
+        let shared = Arc::new(Mutex::new((Schedule::default(), ledger.charge(Class::Streams, 0))));
+        let budget = Budget { ledger, shared };
+        budget.fit(1);
         budget
     }
 
-    /// Limits streams to their floor plus half of the memory that is free for new keys. Returns their usage above the floor.
-    pub fn fit(&self, free_bytes: usize, window_factor: usize) -> usize {
-        let mut ledger = self.ledger();
-        let floor = self.memory_bytes / FLOOR_SHARE;
-        ledger.set_limit((floor + free_bytes / 2).min(self.memory_bytes / CEILING_SHARE), window_factor);
-        let (_, bytes) = ledger.load();
-        bytes.saturating_sub(floor)
+    /// Limits streams to what the ledger leaves them now.
+    pub fn fit(&self, window_factor: usize) {
+        self.with_schedule(|schedule| schedule.set_limit(self.ledger.limit(Class::Streams), window_factor));
     }
 
     /// Waits for a stream's admission.
@@ -68,39 +60,39 @@ impl Budget {
 
         while reservation.state() == State::Queued {
             if started.elapsed() >= patience {
-                self.ledger().refused_at = Some(Instant::now());
+                self.with_schedule(|schedule| schedule.refused_at = Some(Instant::now()));
                 let message = "too many transfers for this peer's --memory; nothing was changed; retry later or use another peer";
                 return Err(Failure::new(FailureKind::Overloaded, message));
             }
             if timeout(EVICTION_DELAY, reservation.wake.notified()).await.is_err() {
-                self.ledger().evict(Instant::now());
+                self.with_schedule(|schedule| schedule.evict(Instant::now()));
+                self.ledger.report_shortage();
             }
         }
         Ok(reservation)
     }
 
-    /// Admits a stream only if it need not wait.
-    pub fn try_reserve(&self, direction: Direction, bytes: usize) -> Option<Reservation> {
-        Some(self.enqueue(direction, bytes)).filter(|reservation| reservation.state() == State::Admitted)
-    }
-
     pub fn load(&self) -> (usize, usize) {
-        self.ledger().load()
+        self.with_schedule(|schedule| schedule.load())
     }
 
     /// True if a stream has recently been refused.
     pub fn is_refusing(&self) -> bool {
-        self.ledger().refused_at.is_some_and(|time| time.elapsed() < REFUSAL_MEMORY)
+        self.with_schedule(|schedule| schedule.refused_at).is_some_and(|time| time.elapsed() < REFUSAL_MEMORY)
     }
 
     fn enqueue(&self, direction: Direction, bytes: usize) -> Reservation {
         let wake = Arc::new(Notify::new());
-        let id = self.ledger().open(direction, bytes, wake.clone());
+        let id = self.with_schedule(|schedule| schedule.open(direction, bytes, wake.clone()));
         Reservation { budget: self.clone(), id, wake }
     }
 
-    fn ledger(&self) -> MutexGuard<'_, Ledger> {
-        self.ledger.lock().unwrap_or_else(PoisonError::into_inner)
+    fn with_schedule<T>(&self, access: impl FnOnce(&mut Schedule) -> T) -> T {
+        let (schedule, charge) = &mut *self.shared.lock().unwrap_or_else(PoisonError::into_inner);
+        let result = access(schedule);
+        let (_, bytes) = schedule.load();
+        charge.set(bytes);
+        result
     }
 }
 
@@ -118,15 +110,15 @@ impl Reservation {
     }
 
     pub(super) fn release(&self, bytes: usize) {
-        self.budget.ledger().release(self.id, bytes);
+        self.budget.with_schedule(|schedule| schedule.release(self.id, bytes));
     }
 
     pub(super) fn open_window(&self) -> usize {
-        self.budget.ledger().open_window(self.id)
+        self.budget.with_schedule(|schedule| schedule.open_window(self.id))
     }
 
     pub(super) fn close_window(&self) {
-        self.budget.ledger().close_window(self.id);
+        self.budget.with_schedule(|schedule| schedule.close_window(self.id));
     }
 
     pub(super) fn record_progress(&self, bytes: usize) {
@@ -148,13 +140,13 @@ impl Reservation {
     }
 
     fn with_stream<T>(&self, access: impl FnOnce(&mut Stream) -> T) -> T {
-        access(self.budget.ledger().stream(self.id))
+        self.budget.with_schedule(|schedule| access(schedule.stream(self.id)))
     }
 }
 
 impl Drop for Reservation {
     fn drop(&mut self) {
-        self.budget.ledger().close(self.id);
+        self.budget.with_schedule(|schedule| schedule.close(self.id));
     }
 }
 

@@ -5,7 +5,7 @@
 
 use super::backend::PeerBackend;
 use super::budget::{Budget, Reservation};
-use super::ledger::Direction;
+use super::schedule::Direction;
 use super::{Objects, UPKEEP_INTERVAL};
 use crate::limits::STREAM_PIECE_BYTES;
 use crate::message::{Failure, FailureKind, Manifest};
@@ -21,7 +21,7 @@ use tokio::sync::{Notify, mpsc, watch};
 use tokio::time::{Instant, timeout_at};
 
 /// The most that a frontend buffers for a client that is not reading.
-const FRONTEND_BYTES: usize = 3 * STREAM_PIECE_BYTES;
+pub(crate) const FRONTEND_BYTES: usize = 3 * STREAM_PIECE_BYTES;
 
 /// The data of a download, in pieces of at most `limits::STREAM_PIECE_BYTES`. Dropping it ends the download.
 #[derive(Debug)]
@@ -73,7 +73,7 @@ impl DownloadWatch {
     }
 
     /// Completes when the download has released its memory, for any reason.
-    async fn ended(mut self) {
+    pub(crate) async fn ended(mut self) {
         while self.0.changed().await.is_ok() {}
     }
 }
@@ -105,17 +105,6 @@ pub(super) fn start(objects: &Objects, manifest: Manifest, range: Range<u64>) ->
         });
     });
     stream
-}
-
-pub(super) async fn hold(budget: &Budget, bytes: usize, download: Option<DownloadWatch>) {
-    // Until then, the download's own reservation covers the frontend's buffers.
-    if let Some(download) = download {
-        download.ended().await;
-    }
-
-    if let Some(reservation) = budget.try_reserve(Direction::Download, bytes + FRONTEND_BYTES) {
-        reservation.wait_for_client(pending::<()>()).await;
-    }
 }
 
 struct Feeder {

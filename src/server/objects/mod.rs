@@ -4,7 +4,7 @@
 mod backend;
 mod budget;
 mod download;
-mod ledger;
+mod schedule;
 mod source;
 mod upload;
 
@@ -14,9 +14,11 @@ pub use upload::{Stored, UploadError};
 
 pub(crate) use backend::PeerBackend;
 pub(super) use backend::collect_garbage;
-pub(super) use ledger::DOWNLOAD_IDLE_TIMEOUT;
+pub(crate) use download::FRONTEND_BYTES;
+pub(crate) use schedule::DOWNLOAD_IDLE_TIMEOUT;
 
 use super::access::Principal;
+use super::ledger::Ledger;
 use super::lifecycle::LifecycleWatch;
 use super::port::{Port, Query};
 use crate::auth::Action;
@@ -46,17 +48,16 @@ pub struct Objects {
 }
 
 impl Objects {
-    /// `memory_bytes` is the limit of the whole process.
     pub(super) fn new(
         port: Arc<Port>,
         settings: Settings,
-        memory_bytes: usize,
+        ledger: Arc<Ledger>,
         lifecycle: LifecycleWatch,
         principal: Principal,
     ) -> Objects {
         Objects {
             backend: PeerBackend::new(port, settings),
-            budget: Budget::new(memory_bytes),
+            budget: Budget::new(ledger),
             lifecycle,
             ends_at_shutdown: true,
             principal,
@@ -103,12 +104,6 @@ impl Objects {
         download::start(self, manifest, range)
     }
 
-    /// Counts a response that its client is not reading as a download. It consists of `bytes` in memory, or of `download`.
-    /// Completes when the frontend must drop it: it does not fit, is evicted, or times out.
-    pub(crate) async fn hold_response(&self, bytes: usize, download: Option<DownloadWatch>) {
-        download::hold(&self.budget, bytes, download).await;
-    }
-
     /// A range of an object as the source of an upload. Unlike a download, it is covered by that upload's reservation.
     pub(crate) fn source(&self, manifest: Manifest, range: Range<u64>) -> impl Source + use<> {
         let chunk_bytes = manifest.chunk_bytes as usize;
@@ -136,6 +131,10 @@ impl Objects {
         self.backend.port.query(Query::ObjectUsage).await.unwrap_or_default()
     }
 
+    pub(crate) fn ledger(&self) -> &Arc<Ledger> {
+        &self.budget.ledger
+    }
+
     /// The number of open streams, and the bytes reserved for them.
     pub(super) fn load(&self) -> (usize, usize) {
         self.budget.load()
@@ -147,8 +146,8 @@ impl Objects {
     }
 
     /// See [`Budget::fit`].
-    pub(super) fn fit_budget(&self, free_bytes: usize) -> usize {
-        self.budget.fit(free_bytes, self.backend.port.window_factor())
+    pub(super) fn fit_budget(&self) {
+        self.budget.fit(self.backend.port.window_factor());
     }
 
     /// Runs `work`, or fails when the stream must end.

@@ -1,6 +1,6 @@
 //! The service without a peer. `tests/` covers publication.
 
-use super::ledger::Direction;
+use super::schedule::Direction;
 use super::*;
 use crate::limits::{OBJECT_BYTES_MAX, OBJECT_CHUNK_BYTES, VALUE_BYTES_MAX};
 use crate::message::{Expiry, Found, InternalKey, KeyStep, ObjectId, Reply, Request, Value};
@@ -22,7 +22,8 @@ fn publication() -> Publication {
 /// A service with memory for one stream. Its backend serves the chunks of `object`, and fails all other calls.
 fn service(lifecycle: &Lifecycle, object: Bytes) -> (Objects, Manifest) {
     let port = Arc::new(Port::default());
-    let objects = Objects::new(port.clone(), Settings::default(), 6 * CHUNK_BYTES, lifecycle.watch(), Principal::unrestricted());
+    let objects =
+        Objects::new(port.clone(), Settings::default(), Ledger::new(6 * CHUNK_BYTES), lifecycle.watch(), Principal::unrestricted());
     let (id, length, checksum) = (ObjectId::new(b"k", 0), object.len() as u64, XxHash3_64::oneshot(&object));
     tokio::spawn(port.clone().relay());
     tokio::spawn(async move {
@@ -109,14 +110,17 @@ async fn an_upload_from_an_object_needs_one_admission() {
 }
 
 #[tokio::test]
-async fn streams_leave_half_of_the_free_memory_to_keys() {
-    for free_bytes in [0, 20 << 20] {
-        let (budget, mut admitted) = (Budget::new(256 << 20), Vec::new());
-        budget.fit(free_bytes, 1);
+async fn streams_stay_within_their_limit_in_the_ledger() {
+    for (free_mib, limit_mib) in [(0, 16), (64, 36)] {
+        let ledger = Ledger::new(256 << 20);
+        ledger.fit_pool(free_mib << 20);
+        let (budget, mut admitted) = (Budget::new(ledger.clone()), Vec::new());
         while let Ok(reservation) = tokio::time::timeout(Duration::ZERO, budget.reserve(Direction::Download, CHUNK_BYTES)).await {
             admitted.push(reservation.unwrap());
         }
-        assert!(admitted.len() > 8 && budget.fit(free_bytes, 1) <= free_bytes / 2);
+        assert!(admitted.len() > 8 && (admitted.len() * CHUNK_BYTES..=limit_mib << 20).contains(&ledger.total()));
+        drop(admitted);
+        assert_eq!(ledger.total(), 0);
     }
 }
 
@@ -134,27 +138,10 @@ async fn shutdown_fails_a_download_that_is_not_being_read() {
 
 #[tokio::test]
 async fn downloads_that_use_all_memory_are_refused_and_reported_while_uploads_continue() {
-    let (budget, mut admitted) = (Budget::new(256 << 20), Vec::new());
+    let (budget, mut admitted) = (Budget::new(Ledger::new(256 << 20)), Vec::new());
     assert!(!budget.is_refusing());
     while let Ok(reservation) = budget.reserve_within(Duration::ZERO, Direction::Download, CHUNK_BYTES).await {
         admitted.push(reservation);
     }
     assert!(budget.is_refusing() && budget.reserve_within(Duration::ZERO, Direction::Upload, CHUNK_BYTES).await.is_ok());
-}
-
-#[tokio::test]
-async fn an_unread_response_is_held_within_the_budget_until_a_download_waits() {
-    let lifecycle = Lifecycle::default();
-    let (objects, manifest) = service(&lifecycle, data(10));
-
-    let mut held = std::pin::pin!(objects.hold_response(CHUNK_BYTES, None));
-    assert!(tokio::time::timeout(Duration::ZERO, &mut held).await.is_err());
-    assert!(objects.load().1 > CHUNK_BYTES);
-
-    // A second one does not fit, which is no reason for an alarm.
-    objects.hold_response(CHUNK_BYTES, None).await;
-    assert!(!objects.is_refusing());
-
-    let ((), received) = tokio::join!(held, read_all(objects.download(manifest, 0..10)));
-    assert_eq!(received, data(10));
 }

@@ -2,7 +2,7 @@
 
 use super::backend::PeerBackend;
 use super::budget::Reservation;
-use super::ledger::Direction;
+use super::schedule::Direction;
 use super::{Objects, Source, UPKEEP_INTERVAL};
 use crate::limits::{OBJECT_CHUNK_BYTES, S3_INLINE_BYTES_MAX, VALUE_BYTES_MAX};
 use crate::message::{Body, Failure, FailureKind, StepWrite, TransactionOutcome};

@@ -16,6 +16,7 @@ pub(crate) use ticket::ReadGate;
 pub(super) use ticket::Ticket;
 pub(super) use work::{Admitted, Batch, Completion, Work};
 
+use super::ledger::Charge;
 use super::requester::{BatchRequesters, current_requester};
 use crate::abandonment::SharedRequester;
 use crate::message::channel::SubscriberId;
@@ -55,6 +56,8 @@ impl LaneId {
     pub(super) const CHUNK_READS: LaneId = LaneId(2);
     /// The large reads of all frontends, limited by their cost.
     const LARGE_READS: LaneId = LaneId(3);
+    /// The scans for which the ledger has had no room, limited likewise.
+    const LISTINGS: LaneId = LaneId(4);
 }
 
 #[derive(Debug)]
@@ -114,6 +117,8 @@ struct Slot {
     progress: SlotProgress,
     /// Present for a read whose size is not known yet.
     copy: Option<Box<UnsizedRead>>,
+    /// The memory of the response.
+    charge: Option<Box<Charge>>,
 }
 
 #[derive(Debug)]
@@ -149,7 +154,8 @@ impl Lane {
 
 impl Default for Port {
     fn default() -> Port {
-        let lanes = vec![Lane::new(usize::MAX), Lane::for_chunks(), Lane::for_chunks(), Lane::new(LARGE_READ_COST_MAX)];
+        let by_cost = || Lane::new(LARGE_READ_COST_MAX);
+        let lanes = vec![Lane::new(usize::MAX), Lane::for_chunks(), Lane::for_chunks(), by_cost(), by_cost()];
         let state = State { lanes, ..State::default() };
         Port {
             state: Mutex::new(state),
@@ -207,7 +213,7 @@ impl Port {
         };
 
         let is_queued = matches!(progress, SlotProgress::Queued(..));
-        let key = state.slots.insert(Slot { lane, caller: None, is_abandoned: false, progress, copy });
+        let key = state.slots.insert(Slot { lane, caller: None, is_abandoned: false, progress, copy, charge: None });
         if is_queued {
             state.lanes[usize::from(lane)].queue.push_back(key);
         }
@@ -298,6 +304,13 @@ impl Port {
     #[inline]
     pub(super) fn take_requester(&self, id: u64) -> Option<SharedRequester> {
         self.taken_requesters.lock().unwrap_or_else(PoisonError::into_inner).take(id)
+    }
+
+    /// Records that the writes of the batch wait for memory.
+    pub(super) fn on_lack_of_memory(&self) {
+        for requester in self.taken_requesters.lock().unwrap_or_else(PoisonError::into_inner).iter() {
+            requester.on_lack_of_memory();
+        }
     }
 
     /// Ends running calls, and leaves the vector empty. Those that have already ended are ignored.
@@ -413,6 +426,10 @@ impl State {
             let key = DefaultKey::from(KeyData::from_ffi(id.wrapping_sub(self.id_offset)));
             let Some(slot) = self.slots.get_mut(key) else { continue };
             let SlotProgress::Running(weight, sent) = slot.progress else { continue };
+            if let Completion::Charged(charge) = completion {
+                slot.charge = Some(charge);
+                continue;
+            }
 
             let lane = &mut self.lanes[usize::from(slot.lane)];
             lane.running -= weight;
@@ -452,7 +469,7 @@ impl State {
         // A write keeps its lane. Among the large reads, it could keep out those of the holder of its lock.
         let is_write = deferred.work.is_write();
         if !is_write {
-            LaneId(slot.lane) = LaneId::LARGE_READS;
+            LaneId(slot.lane) = if matches!(deferred.work, Work::Listing(..)) { LaneId::LISTINGS } else { LaneId::LARGE_READS };
         }
 
         let requester = if is_write { current_requester() } else { None };

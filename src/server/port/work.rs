@@ -9,6 +9,7 @@ use crate::message::values::BriefReply;
 use crate::message::{Failure, FailureKind, Reply, Request, TransactionResult, is_internal_key};
 use crate::ops::unexpected_reply;
 use crate::peer::{Call, Response};
+use crate::server::Charge;
 use std::task::Waker;
 
 /// A call.
@@ -20,8 +21,10 @@ pub(in crate::server) enum Work {
     Objects(Box<Call>),
     /// A frontend's call that involves a lock.
     Locked(Box<LockedCall>),
-    /// A frontend's call that the driver has found to be a large read, with its cost.
+    /// A frontend's read that the driver has found to be large, or to have no room, with its cost.
     LargeRead(Box<Call>, u32),
+    /// A frontend's scan that has found no room, with its cost.
+    Listing(Box<Call>, u32),
     /// A transaction that takes its own locks and returns a large value, with its cost.
     LargeWrite(Box<Call>, u32),
 }
@@ -32,6 +35,8 @@ pub(in crate::server) enum Completion {
     Response(Box<Response>),
     /// The work has not ended, but now counts as only this many requests. The caller does not see this.
     Partial(usize),
+    /// The work has begun, and has this memory. The caller does not see this.
+    Charged(Box<Charge>),
     /// The work has not begun, and must be submitted again as this large read or write. The caller does not see this.
     Deferred(Box<Admitted>),
     /// The work never reached the peer.
@@ -61,11 +66,11 @@ pub(in crate::server) struct Batch {
 impl Work {
     /// True if it may change what users see.
     #[inline]
-    pub(super) fn is_write(&self) -> bool {
+    pub(in crate::server) fn is_write(&self) -> bool {
         match self {
             Work::Call(call) => call.is_write(),
             Work::Locked(call) => !matches!(**call, LockedCall::Acquire(_) | LockedCall::Run(Request::Read(_))),
-            Work::LargeRead(..) => false,
+            Work::LargeRead(..) | Work::Listing(..) => false,
             Work::LargeWrite(..) => true,
             // Only a publication does. Leases and cleanup must go on without the client.
             Work::Objects(call) => call.transaction().is_some_and(|transaction| {
@@ -79,7 +84,7 @@ impl Work {
     pub(super) fn weight(&self) -> usize {
         match self {
             Work::Call(call) => call.weight(),
-            Work::LargeRead(_, cost) => *cost as usize,
+            Work::LargeRead(_, cost) | Work::Listing(_, cost) => *cost as usize,
             _ => 1,
         }
     }
@@ -89,7 +94,7 @@ impl Work {
         match self {
             Work::LargeRead(_, cost) => gate.admits_read(*cost as usize, waker),
             Work::LargeWrite(_, cost) => gate.admits_write(*cost as usize, waker),
-            Work::Call(_) | Work::Objects(_) | Work::Locked(_) => true,
+            Work::Call(_) | Work::Objects(_) | Work::Locked(_) | Work::Listing(..) => true,
         }
     }
 }

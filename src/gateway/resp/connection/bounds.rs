@@ -4,6 +4,7 @@ use super::Connection;
 use crate::gateway::resp::script_host::Output;
 use crate::gateway::resp::subscriptions::MESSAGE_BUFFER_BYTES_MAX;
 use crate::limits;
+use futures_util::FutureExt;
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -25,7 +26,7 @@ impl Connection {
         let projected = self.queue.projected_bytes() + self.streamed.bytes() + self.out.len();
         // While the budget is exceeded, only small commands and replies overlap.
         let has_memory = projected < limits::PARTIAL_FRAME_BYTES_EXEMPT
-            || (projected < limits::RESP_IN_FLIGHT_BYTES_MAX && self.shared.buffered_bytes() <= self.shared.budget);
+            || (projected < limits::RESP_IN_FLIGHT_BYTES_MAX && self.shared.is_within_budget());
         let window = limits::RESP_IN_FLIGHT_MAX * self.session.local_client().window_factor();
         let fits = self.queue.weight() < window && (self.queue.is_empty() || has_memory) && self.can_buffer_response();
         !self.closing && (fits || self.rejected.is_some())
@@ -41,8 +42,8 @@ impl Connection {
         let id = self.session.info.id;
         // Rejected commands add nothing to the pending replies. A MULTI block is freed only by further input.
         let buffered_bytes =
-            if self.rejected.is_some() { self.input.len() } else { self.buffered_bytes - self.session.commands.multi.bytes() };
-        if self.shared.buffered_bytes() <= self.shared.budget || buffered_bytes <= limits::PARTIAL_FRAME_BYTES_EXEMPT {
+            if self.rejected.is_some() { self.input.len() } else { self.buffered.bytes() - self.session.commands.multi.bytes() };
+        if self.shared.is_within_budget() || buffered_bytes <= limits::PARTIAL_FRAME_BYTES_EXEMPT {
             self.release_overdraft();
             return true;
         }
@@ -51,7 +52,7 @@ impl Connection {
 
     /// While the budget is exceeded, large blocks are read one at a time, each up to its EXEC.
     fn may_read_block(&mut self) -> bool {
-        if self.shared.buffered_bytes() <= self.shared.budget || self.buffered_bytes <= limits::PARTIAL_FRAME_BYTES_EXEMPT {
+        if self.shared.is_within_budget() || self.buffered.bytes() <= limits::PARTIAL_FRAME_BYTES_EXEMPT {
             self.release_overdraft();
             return true;
         }
@@ -112,17 +113,28 @@ impl Connection {
             + self.streamed.bytes()
             + self.out.owned_len()
             + self.session.commands.multi.bytes();
-        self.shared.update_buffered(self.buffered_bytes, now);
-        self.buffered_bytes = now;
+        self.buffered.set(now);
 
-        if self.admission.bytes > 0 && now < limits::OWN_BUFFER_BYTES_MIN / 4 {
-            self.end_admission();
-        }
+        self.admission.charge.take_if(|_| now < limits::OWN_BUFFER_BYTES_MIN / 4);
         if self.block_overdraft_since.is_some()
             && !self.session.commands.multi.is_open()
             && self.queue.bytes() <= limits::PARTIAL_FRAME_BYTES_EXEMPT
         {
             self.release_overdraft();
+        }
+    }
+
+    /// Notes whether the client has paused in a large command or block, or else reports that its input waits for memory.
+    pub(super) fn watch_input(&mut self, has_capacity: bool, reads: bool) {
+        let holds_input = self.input.len() > limits::PARTIAL_FRAME_BYTES_EXEMPT || self.block_overdraft_since.is_some();
+        if has_capacity && holds_input && self.socket.reader.readable().now_or_never().is_none() {
+            self.paused_since.get_or_insert_with(Instant::now);
+            return;
+        }
+
+        self.paused_since = None;
+        if has_capacity && !reads {
+            self.shared.ledger.report_shortage();
         }
     }
 
@@ -163,7 +175,7 @@ impl Connection {
     /// True for a subscriber that holds no more than its messages need. It may pause for as long as its backlog fits the mailbox.
     fn may_stall(&self) -> bool {
         let is_open = !self.session.subscriptions.is_empty() && !self.closing && !self.streamed.is_active();
-        is_open && self.buffered_bytes <= MESSAGE_BUFFER_BYTES_MAX
+        is_open && self.buffered.bytes() <= MESSAGE_BUFFER_BYTES_MAX
     }
 }
 

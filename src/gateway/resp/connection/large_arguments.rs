@@ -1,14 +1,14 @@
 //! Admits the buffers of large arguments at a small peer, which may have the memory for only one at a time.
 
 use super::Connection;
-use crate::limits::DRAIN_DEADLINE_MS;
-use std::sync::atomic::Ordering::Relaxed;
+use crate::limits::{DRAIN_DEADLINE_MS, SMALL_MEMORY_BYTES};
+use crate::server::{Charge, Class};
 use std::time::Duration;
 use tokio::time::Instant;
 
 /// A value is copied on its way to the disk, so it needs this many times its size.
 const COPIES: usize = 3;
-/// The time to return the pages of earlier values, and to move the survivors of an eviction. A full peer has none to return.
+/// The time to free earlier values, and to move the survivors of an eviction. A full peer gains nothing by waiting longer.
 const FREE_PAGE_WAIT: Duration = Duration::from_millis(160);
 /// The longest wait for the arguments of other connections, whose clients may have stalled.
 const TURN_WAIT: Duration = Duration::from_millis(DRAIN_DEADLINE_MS);
@@ -16,7 +16,7 @@ const TURN_WAIT: Duration = Duration::from_millis(DRAIN_DEADLINE_MS);
 #[derive(Default, Debug)]
 pub(super) struct Admission {
     /// The memory that is set aside for this connection, until its buffers are small again.
-    pub bytes: usize,
+    pub charge: Option<Charge>,
     waits_since: Option<Instant>,
     /// When another connection last had memory set aside during that wait.
     contended_at: Option<Instant>,
@@ -32,37 +32,33 @@ impl Connection {
     #[cold]
     fn admit_buffer(&mut self, buffer_bytes: usize) -> bool {
         let shared = self.shared.clone();
-        let Some(gauge) = shared.monitor.scripts.grants.gauge().filter(|gauge| gauge.purge_delay().is_some()) else { return true };
-        self.end_admission();
+        let is_small = shared.ledger.memory_bytes() < SMALL_MEMORY_BYTES;
+        let Some(gauge) = shared.monitor.scripts.grants.gauge().filter(|_| is_small) else { return true };
+        self.admission.charge = None;
         gauge.measure();
 
         let now = Instant::now();
         let waits_since = *self.admission.waits_since.get_or_insert(now);
         let has_awaited_pages = now >= self.admission.contended_at.unwrap_or(waits_since) + FREE_PAGE_WAIT;
-        let bytes = COPIES * buffer_bytes;
-        let admitted = shared.admitted_bytes.try_update(Relaxed, Relaxed, |others| {
-            let fits = others + bytes <= gauge.headroom();
-            (fits || (others == 0 && has_awaited_pages) || now >= waits_since + TURN_WAIT).then_some(others + bytes)
-        });
 
-        match admitted {
-            Ok(_) => {
-                self.admission = Admission { bytes, ..Admission::default() };
-                self.input.reserve_for_read();
-            }
-            Err(others) => {
-                if others > 0 {
-                    self.admission.contended_at = Some(now);
-                }
-                // The connection whose turn it is may need the overdraft, and the wait is not the client's fault.
-                self.release_overdraft();
-                self.partial_since = None;
-            }
+        // It is charged first, so that two threads cannot both find the room free.
+        let charge = shared.ledger.charge(Class::Arguments, COPIES * buffer_bytes);
+        let bytes = shared.ledger.held(Class::Arguments);
+        let is_alone = bytes == charge.bytes();
+        if bytes <= gauge.headroom() || (is_alone && has_awaited_pages) || now >= waits_since + TURN_WAIT {
+            self.admission = Admission { charge: Some(charge), ..Admission::default() };
+            self.input.reserve_for_read();
+            return true;
         }
-        admitted.is_ok()
-    }
 
-    pub(super) fn end_admission(&mut self) {
-        self.shared.admitted_bytes.fetch_sub(std::mem::take(&mut self.admission.bytes), Relaxed);
+        if is_alone {
+            gauge.reclaim();
+        } else {
+            self.admission.contended_at = Some(now);
+        }
+        // The connection whose turn it is may need the overdraft, and the wait is not the client's fault.
+        self.release_overdraft();
+        self.partial_since = None;
+        false
     }
 }

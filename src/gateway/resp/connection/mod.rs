@@ -35,9 +35,9 @@ use super::streamed::StreamedReply;
 use crate::abandonment::{ConnectionWatch, Requester};
 use crate::limits;
 use crate::message::Failure;
-use crate::ops::redis::{Connection as _, Invalidations, Queue};
+use crate::ops::redis::{Connection as _, Invalidations, Queue, Response};
 use crate::server::deliveries::Deliveries;
-use crate::server::{Backlog, Dropped, LocalClient, linger, on_behalf_of};
+use crate::server::{Backlog, Charge, Dropped, LocalClient, linger, on_behalf_of};
 use crate::transport::Socket;
 use bounds::has_expired;
 use bytes::Bytes;
@@ -85,8 +85,8 @@ struct Connection {
     moving: Option<Move>,
     /// Set while commands are rejected: the number of refusals that follow the replies in `queue`.
     rejected: Option<u64>,
-    /// Bytes that this connection has charged to the shared buffer budget.
-    buffered_bytes: usize,
+    /// This connection's part of the buffer budget.
+    buffered: Charge,
     admission: Admission,
     /// Accept no more commands, and close once all responses are sent.
     closing: bool,
@@ -95,6 +95,8 @@ struct Connection {
     /// Timer starts: `partial_since` for a partial command, `blocked_since` for blocked responses.
     partial_since: Option<Instant>,
     blocked_since: Option<Instant>,
+    /// Set while the client sends nothing in the middle of a large command or block.
+    paused_since: Option<Instant>,
     /// Set while a block of the serial port exceeds the buffer budget. It keeps the overdraft until it has run.
     block_overdraft_since: Option<Instant>,
     /// When the leases of the objects in waiting replies are due.
@@ -121,6 +123,8 @@ enum Event {
     Dismissed(Dismissal),
     /// Another connection waits for the memory that this one's blocked reply takes.
     OverdraftWanted,
+    /// Another client waits for memory, of which this one's paused input takes some.
+    Shortage,
     /// A timer has expired.
     Timeout,
     CloseCheckDue,
@@ -160,12 +164,13 @@ pub(super) async fn serve(thread: Rc<PerThread>, socket: Socket, address: Socket
         closes_at: None,
         moving: None,
         rejected: None,
-        buffered_bytes: 0,
+        buffered: thread.shared.charge(0),
         admission: Admission::default(),
         closing: false,
         is_reset: false,
         partial_since: None,
         blocked_since: None,
+        paused_since: None,
         block_overdraft_since: None,
         renew_at: None,
     };
@@ -260,6 +265,7 @@ impl Connection {
             let reads =
                 wants_input && if has_capacity { self.may_allocate() && self.may_read() } else { self.shared.has_spare_budget() };
             let lacks_memory = wants_input && !reads;
+            self.watch_input(has_capacity, reads);
             let deadline = self.deadline(lacks_memory);
             // A blocked command must not take a job for a client whose close goes unread.
             let polls_close = !reads && self.shared.serial.is_some() && !self.queue.is_empty();
@@ -287,6 +293,7 @@ impl Connection {
                 () = poll_fn(|context| self.invalidations.as_ref().map_or(Poll::Pending, |waiting| waiting.poll(context))),
                     if takes_invalidations => Event::Invalidated,
                 () = async { shared.overdraft_wanted.notified().await }, if blocks_overdraft => Event::OverdraftWanted,
+                () = shared.ledger.shortage(), if self.paused_since.is_some() => Event::Shortage,
                 () = async { sleep_until(deadline.unwrap_or_else(Instant::now)).await }, if deadline.is_some() => Event::Timeout,
                 () = async { tokio::time::sleep(CLOSE_POLL_INTERVAL).await }, if polls_close => Event::CloseCheckDue,
             };
@@ -331,6 +338,7 @@ impl Connection {
                     match received {
                         Ok(true) => {
                             self.blocked_since = None;
+                            self.paused_since = None;
                             self.confirm_pops_on_input();
                         }
                         Ok(false) => {}
@@ -379,11 +387,13 @@ impl Connection {
                     self.begin_close();
                 }
                 Event::OverdraftWanted => {
-                    if has_expired(self.blocked_since, limits::RESP_OVERDRAFT_STALL_MS) {
+                    if has_expired(self.blocked_since, limits::STALL_MS) {
                         tracing::warn!(address = %self.session.info.address, "closed a Redis client that held up others");
                         return Ok(());
                     }
                 }
+                Event::Shortage if has_expired(self.paused_since, limits::STALL_MS) => self.drop_paused_input(),
+                Event::Shortage => {}
                 Event::Timeout
                     if lacks_memory && self.rejected.is_none() && has_expired(self.blocked_since, limits::DRAIN_DEADLINE_MS) =>
                 {
@@ -439,6 +449,15 @@ impl Connection {
         self.closes_at.is_some() || self.moving.is_some()
     }
 
+    /// Closes the connection of a client that holds up others. Its unfinished command or block never runs.
+    fn drop_paused_input(&mut self) {
+        tracing::warn!(address = %self.session.info.address, "closed a Redis client that had paused in a large command");
+        self.input = Input::default();
+        self.release_overdraft();
+        self.queue_notice(Response::error("not executed: the command paused while other clients were waiting for its memory"));
+        self.begin_close();
+    }
+
     /// The commands that have begun are still answered.
     fn begin_close(&mut self) {
         self.queue_messages();
@@ -459,9 +478,7 @@ impl Connection {
 
 impl Drop for Connection {
     fn drop(&mut self) {
-        self.shared.update_buffered(self.buffered_bytes, 0);
         self.shared.release_overdraft(self.session.info.id);
-        self.end_admission();
     }
 }
 

@@ -46,6 +46,11 @@ pub(super) fn has_upload_url(request: &Request) -> bool {
     !request.bucket.is_empty() && request.name.is_empty() && !request.has_subresource()
 }
 
+/// Reads a part of a form into memory.
+async fn read_in_time<T>(app: &App, reading: impl Future<Output = Result<T, Error>>) -> Result<T, Error> {
+    timeout(READ_TIMEOUT, app.client.ledger().unless_stalled(reading)).await.ok().flatten().ok_or_else(stalled)?
+}
+
 /// Stores the file of a form. Sets `is_verified` if the signature of its policy is right.
 pub(super) async fn upload(app: &App, mut request: Request, incoming: &mut Incoming, is_verified: &mut bool) -> Answer {
     let content_type = request.take_header("content-type").unwrap_or_default();
@@ -54,7 +59,7 @@ pub(super) async fn upload(app: &App, mut request: Request, incoming: &mut Incom
 
     let memory = app.budget.admit_form(incoming.size_hint().exact()).await?;
     let opening = FormReader::open(&content_type, PlainBody(incoming));
-    let (fields, reader) = timeout(READ_TIMEOUT, opening).await.map_err(|_| stalled())??;
+    let (fields, reader) = read_in_time(app, opening).await?;
 
     let access = app.client.access();
     let signer = authenticate_form(&fields, |key| access.s3_secrets(key)).inspect_err(|_| access.count_failed_authentication())?;
@@ -81,7 +86,7 @@ pub(super) async fn upload(app: &App, mut request: Request, incoming: &mut Incom
     request.finish()?;
 
     let opening = File::open(reader, body_bytes, policy.lengths, declared);
-    let file = timeout(READ_TIMEOUT, opening).await.map_err(|_| stalled())??;
+    let file = read_in_time(app, opening).await?;
     if !file.has_read_ahead() {
         // The file may take hours, and has the budget of a stream.
         drop(memory);

@@ -19,12 +19,12 @@ pub(super) use hashes::PartitionHashes;
 use super::Requests;
 use super::admit::{deadline, read_params};
 use super::hedge::{HEDGE_RETRY_MS, probe_slow_owners};
-use super::large_read::cost_of_value;
+use super::large_read::{cost_of_value, is_large};
 use super::local_read::reply_from_local;
 use super::operation::{ReadParams, ReplyTo, send_reply};
 use crate::broken::unless_mutant;
 use crate::coordinator::{Merged, Responsiveness, Target as ReadTarget, read_reply};
-use crate::limits::VALUE_QUERIES_MAX;
+use crate::limits::{FORWARDED_REPLY_SHARE, REPLY_BYTES_PER_COST, VALUE_QUERIES_MAX};
 use crate::message::values::{BriefReply, QueryResult, ValueAnswer, ValueMessage};
 use crate::message::{Confirmed, Lsn, OperationId, PlainRead};
 use crate::peer::cluster::health::Criterion;
@@ -452,10 +452,13 @@ impl Requests {
     }
 }
 
-/// True for a large value that is read together with others. They get one response, which could otherwise be of any size.
+/// True for a value that is read together with others, and is large or finds no room. They get one response, which could otherwise
+/// be of any size.
 #[inline]
-fn is_left_out(cx: &Cx<'_>, replica: &Replica, to: Part, partition: PartitionId, key: &[u8], lookup: LookupHint) -> bool {
-    cost_of_value(replica, partition, key, lookup).is_some() && !cx.outgoing.groups.is_alone(to)
+fn is_left_out(cx: &mut Cx<'_>, replica: &Replica, to: Part, partition: PartitionId, key: &[u8], lookup: LookupHint) -> bool {
+    let Some(cost) = cost_of_value(replica, partition, key, lookup) else { return false };
+    let bytes_max = replica.store().memory().bytes_max / FORWARDED_REPLY_SHARE;
+    !cx.outgoing.groups.is_alone(to) && (is_large(&cost) || !cx.outgoing.groups.reserve(to, REPLY_BYTES_PER_COST * cost, bytes_max))
 }
 
 fn majority(cx: &Cx<'_>, partition: PartitionId) -> usize {

@@ -7,7 +7,7 @@ use crate::peer::PeerMessage;
 use crate::peer::env::Cx;
 use crate::peer::outgoing::Part;
 use crate::peer::replica::Replica;
-use crate::peer::request::large_read::cost_of_value;
+use crate::peer::request::large_read::{cost_of_value, is_large};
 use crate::peer::request::operation::ReadParams;
 use crate::ring::{MemberId, PartitionId};
 use crate::storage::LookupHint;
@@ -136,7 +136,7 @@ impl Read {
         if hash == 0 {
             return Some((ValueAnswer { hash, entry: Bytes::new() }, after));
         }
-        if cost_of_value(replica, self.partition, key, lookup).is_some() {
+        if cost_of_value(replica, self.partition, key, lookup).filter(is_large).is_some() {
             return None;
         }
 

@@ -33,7 +33,7 @@ const RESERVED_SHARE: usize = 4;
 const EVICTION_INTERVAL: Duration = Duration::from_millis(50);
 
 #[derive(Debug, Default)]
-pub(super) struct Ledger {
+pub(super) struct Schedule {
     streams: SlotMap<DefaultKey, Stream>,
     /// Indexed by [`Direction`].
     lanes: [Lane; 2],
@@ -141,7 +141,7 @@ impl Stream {
     }
 }
 
-impl Ledger {
+impl Schedule {
     /// Sets the memory for streams and windows, and how many times their usual size windows may be. Admitted streams keep theirs.
     pub fn set_limit(&mut self, bytes: usize, window_factor: usize) {
         self.share_max = window_factor * OBJECT_WINDOW_CHUNKS;
