@@ -1,6 +1,5 @@
 //! Selects the first rows of rankings.
 
-use crate::base::cold_sort;
 use std::cmp::Ordering;
 
 /// The largest of the items offered so far, in bounded space.
@@ -46,9 +45,9 @@ pub(super) fn busiest<T>(mut rows: Vec<T>, limit: usize, figures: impl Fn(&T) ->
     let by_requests = |a: &T, b: &T| figures(b).partial_cmp(&figures(a)).unwrap_or(Ordering::Equal);
     let by_bytes = |a: &T, b: &T| figures(b).1.total_cmp(&figures(a).1);
 
-    cold_sort::by(&mut rows, by_requests);
+    rows.sort_by(by_requests);
     let mut indexes = Vec::from_iter(0..rows.len());
-    cold_sort::by(&mut indexes, |a, b| by_bytes(&rows[*a], &rows[*b]));
+    indexes.sort_by(|a, b| by_bytes(&rows[*a], &rows[*b]));
     indexes.truncate(limit);
 
     let kept = rows.into_iter().enumerate().filter(|(index, _)| *index < limit || indexes.contains(index));

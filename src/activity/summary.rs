@@ -2,7 +2,6 @@
 
 use super::ranking::{Largest, busiest};
 use super::{Counters, KeyName, ROWS_MAX, Report, SlowCommand, Traffic};
-use crate::base::cold_sort;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -46,7 +45,7 @@ impl Summary {
             }
             slow.extend(report.slow.iter().map(|entry| (name.clone(), entry.clone())));
         }
-        cold_sort::by_key(&mut slow, |(_, entry)| Reverse(entry.time_ms));
+        slow.sort_by_key(|(_, entry)| Reverse(entry.time_ms));
         // One cause tends to fill a log with its repeats, which would hide all others.
         let mut seen = BTreeSet::new();
         slow.retain(|(peer, entry)| seen.insert((peer.clone(), entry.token.clone(), entry.command.clone(), entry.key.clone())));

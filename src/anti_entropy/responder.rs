@@ -4,7 +4,6 @@
 use super::context_page::ContextPage;
 use super::response_bytes_max;
 use super::walk;
-use crate::base::cold_sort;
 use crate::limits::{
     FETCH_KEYS_MAX, FETCH_RESPONSE_BYTES, FETCHES_SERVED_MAX, SNAPSHOT_IDLE_TIMEOUT_MS, SNAPSHOTS_MAX, WINDOW_FACTOR_MAX,
 };
@@ -187,7 +186,7 @@ impl PullResponder {
         }
         let PendingResponse { to, pull, request_id, clock, digest, omit_clock, mut entries, unreadable, .. } =
             self.responses.remove(&id)?;
-        cold_sort::by_key(&mut entries, |entry| entry.0);
+        entries.sort_by_key(|entry| entry.0);
         let clock = (!omit_clock).then_some(clock);
         Some((to, ExchangeMessage::Entries(Entries { pull, ask: request_id, digest, clock, entries, unreadable })))
     }

@@ -3,7 +3,6 @@
 #![forbid(clippy::disallowed_methods, clippy::disallowed_types)]
 
 pub(crate) mod btree;
-pub(crate) mod cold_sort;
 pub(crate) mod concurrent;
 #[cfg(feature = "server")]
 pub(crate) mod key_map;

@@ -1,9 +1,7 @@
 //! MessagePack beside serde: a faster encoder, and checks of the lengths in an input before serde allocates by them.
 
-mod identifiers;
 mod writer;
 
-pub(crate) use identifiers::SharedIdentifiers;
 pub(crate) use writer::BodyWriter;
 
 use rmp::Marker;
@@ -14,12 +12,7 @@ use serde::de::{DeserializeOwned, Error as _};
 /// Like `rmp_serde::from_slice`, with memory in proportion to the input. A `SmallVec` reserves whatever length is declared.
 pub(crate) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Error> {
     skip_values(bytes, 1).ok_or_else(|| Error::custom("invalid or truncated MessagePack"))?;
-    decode_prechecked(bytes)
-}
-
-/// Like [`decode`], for input that [`skip_values`] has accepted.
-pub(crate) fn decode_prechecked<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Error> {
-    T::deserialize(SharedIdentifiers(&mut rmp_serde::Deserializer::from_read_ref(bytes)))
+    rmp_serde::from_slice(bytes)
 }
 
 /// Like `rmp_serde::to_vec`, for plain data, whose encoding cannot fail.

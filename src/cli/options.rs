@@ -12,8 +12,7 @@ use crate::message::{Quorum, SyncMode};
 use clap::ArgMatches;
 use clap::builder::RangedI64ValueParser;
 use clap::parser::ValueSource;
-use serde::de::value::{MapAccessDeserializer, MapDeserializer};
-use serde::de::{Deserializer as _, Error as _, MapAccess, Visitor};
+use serde::de::Error as _;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 use std::path::{Path, PathBuf};
@@ -309,10 +308,8 @@ impl PeerOptions {
         let invalid = |reason: String| Exit::new(Exit::USAGE, format!("configuration file {}: {reason}", file.display()));
         let text = read_text(file).map_err(|error| invalid(format!("read failed: {error}")))?;
 
-        let options = toml::de::Deserializer::parse(&text).and_then(|table| table.deserialize_map(OptionsVisitor));
-
         // The parser's own rendering takes several lines, and an error message has one.
-        options.map_err(|error| {
+        toml::from_str(&text).map_err(|error| {
             let offset = error.span().map_or(0, |span| span.start);
             let index = text.bytes().take(offset).filter(|byte| *byte == b'\n').count();
             let line = text.lines().nth(index).unwrap_or_default().trim();
@@ -349,21 +346,6 @@ impl PeerOptions {
             Ok(other) => unreachable!("options must serialize to an object, got {other}"),
             Err(error) => Err(Exit::new(Exit::USAGE, format!("invalid option: {error}; use UTF-8 paths"))),
         }
-    }
-}
-
-/// Reads the options from a table. `toml::from_str` would also compile their large decoder for arrays and spans.
-struct OptionsVisitor;
-
-impl<'de> Visitor<'de> for OptionsVisitor {
-    type Value = PeerOptions;
-
-    fn expecting(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("a table of options")
-    }
-
-    fn visit_map<A: MapAccess<'de>>(self, entries: A) -> Result<PeerOptions, A::Error> {
-        PeerOptions::deserialize(MapAccessDeserializer::new(entries))
     }
 }
 
@@ -416,8 +398,7 @@ impl EffectiveOptions {
             sources.push((name.clone(), source));
         }
 
-        let entries = MapDeserializer::<_, serde_json::Error>::new(merged.into_iter());
-        let options = PeerOptions::deserialize(entries).expect("options round-trip through JSON");
+        let options = serde_json::from_value(Value::Object(merged)).expect("options round-trip through JSON");
         Ok(EffectiveOptions { options, sources })
     }
 

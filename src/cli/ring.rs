@@ -3,9 +3,9 @@
 use super::key_path::{Database, parse_key};
 use super::layout::plural;
 use super::{Exit, GlobalArgs, output};
-use crate::base::cold_sort;
 use crate::client::Client;
 use crate::gateway::json::{founder_json, member_lines, shares};
+use crate::gateway::text::sort_by_peer_name;
 use crate::message::RingTable;
 use crate::ring::{MemberInfo, partition_of};
 use comfy_table::Table;
@@ -69,7 +69,7 @@ fn show_ring(table: &RingTable, json: bool) -> Result<(), Exit> {
     }
 
     let mut shares: Vec<_> = table.members.iter().zip(shares(table)).collect();
-    cold_sort::by_peer_name(&mut shares, |(member, _)| &member.name);
+    sort_by_peer_name(&mut shares, |(member, _)| &member.name);
 
     output::print_line(format!(
         "cluster {}: {}, {}, replication factor {}",

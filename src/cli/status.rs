@@ -13,10 +13,10 @@ use super::cluster::survey::inspect;
 use super::serial_keys::SerialCounts;
 use super::{Exit, GlobalArgs, output, round_trips, shared_options};
 use crate::auth::SecurityReport;
-use crate::base::cold_sort;
 use crate::client::Client;
 use crate::gateway::health::{Health, Response};
 use crate::gateway::json::{RingChange, security_json, status_json};
+use crate::gateway::text::sort_by_peer_name;
 use crate::gateway::zones::Zones;
 use crate::membership::{Impairments, RingReport, RoundTrips, SharedOptions, Topology};
 use crate::message::{Failure, FailureKind, MemberStatus, Status};
@@ -90,7 +90,7 @@ pub async fn run(args: Args, global: &GlobalArgs) -> Result<(), Exit> {
 /// Runs the command with an existing client.
 pub(super) async fn run_with_client(args: Args, client: &Client, json: bool) -> Result<(), Exit> {
     let (mut reports, ring) = collect(client, json).await?;
-    cold_sort::by_peer_name(&mut reports, |report| &report.name);
+    sort_by_peer_name(&mut reports, |report| &report.name);
 
     if json {
         return reports.iter().try_for_each(|report| output::print_line(report_json(report, &ring)));

@@ -6,7 +6,6 @@ use super::private_file::NewFile;
 use super::request_flags::parse_ttl;
 use super::{Exit, GlobalArgs, output};
 use crate::auth::{AccessReply, AccessRequest, Grant, Rights, S3Secret, Token, TokenHash, TokenRecord};
-use crate::base::cold_sort;
 use crate::client::{Admin, ClientError};
 use crate::gateway::json::KeyJson;
 use crate::message::{DatabaseId, database_suffix, key_name};
@@ -180,7 +179,7 @@ async fn list(admin: &Admin, global: &GlobalArgs) -> Result<(), Exit> {
         AccessReply::Tokens(records) => records,
         other => return Err(unexpected(other)),
     };
-    cold_sort::by(&mut records, |a, b| a.name.cmp(&b.name));
+    records.sort_by(|a, b| a.name.cmp(&b.name));
     let s3 = s3_access_keys(admin).await?;
     let expiries = expiries(admin).await?;
 

@@ -1,9 +1,8 @@
 //! The health of a cluster, judged from the status of its members. `henge status` and the console both show it.
 
 use super::json::state_text;
-use super::text::{bytes_text, duration_text, plural};
+use super::text::{bytes_text, duration_text, plural, sort_by_peer_name};
 use crate::auth::{SecurityReport, Validity};
-use crate::base::cold_sort;
 use crate::limits::HINT_AGE_WARNING_MS;
 use crate::membership::{SharedOptions, Topology};
 use crate::message::{HintStatus, MemberStatus, Status, ViewState};
@@ -96,7 +95,7 @@ impl Health {
 
         // Callers have the peers in the order of their random ids.
         for peers in by_option.values_mut().flat_map(BTreeMap::values_mut) {
-            cold_sort::by_peer_name(peers, |name| name);
+            sort_by_peer_name(peers, |name| name);
         }
 
         let texts = by_option.iter().filter(|(_, values)| values.len() > 1).map(|(option, values)| {

@@ -9,6 +9,11 @@ pub(crate) fn plural(count: impl std::fmt::Display, noun: &str) -> String {
     format!("{count} {noun}{}", if count == "1" { "" } else { "s" })
 }
 
+/// Sorts by the length of a name and then by the name, so that `peer-2` comes before `peer-10`.
+pub(crate) fn sort_by_peer_name<T>(items: &mut [T], name: impl Fn(&T) -> &str) {
+    items.sort_by(|a, b| (name(a).len(), name(a)).cmp(&(name(b).len(), name(b))));
+}
+
 /// Formats a byte count with a binary unit.
 pub(crate) fn bytes_text(bytes: u64) -> String {
     const UNITS: [&str; 5] = ["B", "KiB", "MiB", "GiB", "TiB"];
@@ -69,6 +74,13 @@ pub(crate) fn change_text(change: &RingChange) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn peers_are_sorted_by_their_numbers() {
+        let mut names = ["peer-10", "peer-2", "peer-1"];
+        sort_by_peer_name(&mut names, |name| name);
+        assert_eq!(names, ["peer-1", "peer-2", "peer-10"]);
+    }
 
     #[test]
     fn sizes_and_durations_have_units() {

@@ -134,7 +134,7 @@ pub(crate) fn decode<T: DeserializeOwned>(encoded: &[u8]) -> Result<T, FormatErr
 /// Decodes the first value of `input`, and advances past it. The value's lengths are checked before anything is allocated.
 pub(super) fn take_value<T: DeserializeOwned>(input: &mut &[u8]) -> Result<T, FormatError> {
     let rest = msgpack::skip_values(input, 1).ok_or_else(|| DecodeError::custom("invalid or truncated MessagePack"))?;
-    Ok(msgpack::decode_prechecked(std::mem::replace(input, rest))?)
+    Ok(rmp_serde::from_slice(std::mem::replace(input, rest))?)
 }
 
 pub(super) fn body_of(encoded: &[u8]) -> Result<&[u8], FormatError> {

@@ -7,7 +7,7 @@
 use super::body_reader::BodyReader;
 use super::body_writer::BodyWriter;
 use super::{Kind, WireError, printable};
-use crate::base::msgpack::{SharedIdentifiers, skip_values};
+use crate::base::msgpack::skip_values;
 use bytes::BytesMut;
 use rmp_serde::decode::{Error, ReadRefReader};
 use serde::de::value::SeqAccessDeserializer;
@@ -45,7 +45,7 @@ pub(super) fn read_field<T: DeserializeOwned>(body: &mut BodyReader<'_>, field: 
     let mut value = rmp_serde::Deserializer::from_read_ref(body.value(field)?);
     value.set_max_depth(BODY_DEPTH_MAX);
     // Serde quotes unknown variant names in full.
-    T::deserialize(SharedIdentifiers(&mut value)).map_err(|error| body.malformed(field, &printable(&error.to_string())))
+    T::deserialize(&mut value).map_err(|error| body.malformed(field, &printable(&error.to_string())))
 }
 
 /// Decodes a struct from an array, ignoring extra trailing elements.
@@ -81,7 +81,7 @@ impl<'de> SeqAccess<'de> for Elements<'_, 'de> {
     fn next_element_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<Option<S::Value>, Error> {
         let Some(left) = self.left.checked_sub(1) else { return Ok(None) };
         self.left = left;
-        seed.deserialize(SharedIdentifiers(&mut *self.values)).map(Some)
+        seed.deserialize(&mut *self.values).map(Some)
     }
 }
 

@@ -3,11 +3,11 @@
 use super::intent::has_majority;
 use super::refused;
 use super::survey::Survey;
-use crate::base::cold_sort;
 use crate::cli::form::too_few_partitions;
 use crate::cli::layout::plural;
 use crate::cli::output::bytes_text;
 use crate::cli::{Exit, shared_hosts};
+use crate::gateway::text::sort_by_peer_name;
 use crate::membership::{Command, Consent, PROTOCOL_MIN, Proposal, Resources, RingConfig, RingReport, Topology};
 use crate::ring::{MemberId, MemberInfo, PartitionId, Placement};
 use crate::server::names::DisplayNames;
@@ -274,7 +274,7 @@ fn member_plans(survey: &Survey, next: &RingConfig, after: &Placement) -> Vec<Me
     };
 
     let mut plans: Vec<_> = members.into_iter().map(plan).collect();
-    cold_sort::by_peer_name(&mut plans, |plan| &plan.member.name);
+    sort_by_peer_name(&mut plans, |plan| &plan.member.name);
     plans
 }
 

@@ -2,11 +2,10 @@
 
 use super::plan::{MemberPlan, Plan, partitions_of};
 use super::survey::{ID_DIGITS, Survey};
-use crate::base::cold_sort;
 use crate::cli::layout::{self, plural};
 use crate::cli::output::bytes_text;
 use crate::gateway::json::{RingChange, role_text};
-use crate::gateway::text::change_text;
+use crate::gateway::text::{change_text, sort_by_peer_name};
 use crate::membership::{Command, MemberReport, PROTOCOL};
 use serde_json::json;
 use std::fmt::Display;
@@ -98,7 +97,7 @@ pub(super) fn status_text(survey: &Survey) -> String {
     let config = survey.config();
     let topology = &survey.topology;
     let mut members: Vec<_> = survey.view().members.iter().collect();
-    cold_sort::by_peer_name(&mut members, |seen| &seen.member.name);
+    sort_by_peer_name(&mut members, |seen| &seen.member.name);
 
     let mut table = layout::table();
     table.set_header(["peer", "address", "member", "state", "zone", "weight", "partitions", "protocol"]);

@@ -6,9 +6,9 @@ mod watcher;
 use super::cluster::survey::unexpected_reply;
 use super::{Exit, GlobalArgs, output};
 use crate::activity::{ROWS_MAX, SPAN_MS_MAX, Summary};
-use crate::base::cold_sort;
 use crate::client::{Admin, Connector};
 use crate::gateway::json::activity_json;
+use crate::gateway::text::sort_by_peer_name;
 use crate::membership::{AdminReply, AdminRequest};
 use crate::ring::MemberInfo;
 use crate::server::names::DisplayNames;
@@ -87,7 +87,7 @@ impl Cluster {
                 self.watchers.push(Watcher::new(names.name_of(member.member), member));
             }
         }
-        cold_sort::by_peer_name(&mut self.watchers, |watcher| &watcher.name);
+        sort_by_peer_name(&mut self.watchers, |watcher| &watcher.name);
     }
 
     /// Polls all members at once, and follows the newest membership that one of them knows.

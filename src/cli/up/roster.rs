@@ -1,11 +1,11 @@
 //! Matches the peers of a local directory with the members of its cluster, which may have changed since it was formed.
 
 use super::{Args, unused_flags, zones};
-use crate::base::cold_sort;
 use crate::cli::cluster::survey::inspect;
 use crate::cli::form::form;
 use crate::cli::{Exit, output};
 use crate::client::Connector;
+use crate::gateway::text::sort_by_peer_name;
 use crate::membership::{RingConfig, RingReport};
 use crate::ring::MemberInfo;
 
@@ -81,7 +81,7 @@ pub(super) async fn assemble(args: &Args, addresses: Vec<String>, connector: &Co
 /// Refuses flags that leave out or move this directory's members. Members that were joined from elsewhere only get a note.
 fn check_absent(args: &Args, config: &RingConfig, started: &[RingReport]) -> Result<(), Exit> {
     let mut members: Vec<&MemberInfo> = config.all_members().filter(|member| config.is_participant(member.member)).collect();
-    cold_sort::by_peer_name(&mut members, |member| &member.name);
+    sort_by_peer_name(&mut members, |member| &member.name);
     let is_absent = |member: &&&MemberInfo| started.iter().all(|peer| peer.me.address != member.address);
     let absent: Vec<_> = members.iter().filter(is_absent).collect();
     let omitted: Vec<_> =

@@ -1,6 +1,6 @@
 //! The membership and its running change as JSON.
 
-use crate::base::cold_sort;
+use crate::gateway::text::sort_by_peer_name;
 use crate::membership::{MemberReport, RingConfig, RingReport, Snapshot};
 use crate::ring::{MemberId, MemberInfo};
 use crate::server::names::DisplayNames;
@@ -35,7 +35,7 @@ impl RingChange {
         let transition = config.transition.as_ref()?;
 
         let mut members: Vec<MemberInfo> = config.all_members().cloned().collect();
-        cold_sort::by_peer_name(&mut members, |member| &member.name);
+        sort_by_peer_name(&mut members, |member| &member.name);
         let names = DisplayNames::new(&members);
 
         let select = |is_selected: &dyn Fn(MemberId) -> bool| -> Vec<String> {

@@ -2,9 +2,8 @@
 
 use super::{RingChange, role_text};
 use crate::activity::{Counters, Report, Summary};
-use crate::base::cold_sort;
 use crate::gateway::health::{Health, Response};
-use crate::gateway::text::change_text;
+use crate::gateway::text::{change_text, sort_by_peer_name};
 use crate::gateway::zones::{Zone, Zones};
 use crate::membership::{Phase, Route};
 use crate::message::{Status, ViewState};
@@ -111,7 +110,7 @@ fn members(Survey { report, topology, .. }: &Survey) -> Vec<MemberInfo> {
     let all = [&report.me].into_iter().chain(configured).chain(report.members.iter().map(|seen| &seen.member));
     let unique: BTreeMap<MemberId, &MemberInfo> = all.map(|member| (member.member, member)).collect();
     let mut members: Vec<MemberInfo> = unique.into_values().cloned().collect();
-    cold_sort::by_peer_name(&mut members, |member| &member.name);
+    sort_by_peer_name(&mut members, |member| &member.name);
     members
 }
 

@@ -1,6 +1,6 @@
 //! Members and partition ownership as JSON.
 
-use crate::base::cold_sort;
+use crate::gateway::text::sort_by_peer_name;
 use crate::message::RingTable;
 use crate::ring::MemberInfo;
 use serde_json::json;
@@ -30,7 +30,7 @@ pub fn shares(table: &RingTable) -> Vec<(usize, usize)> {
 /// Renders the members and their partition counts in natural order: peer-2 before peer-10.
 pub fn member_lines(table: &RingTable) -> Vec<serde_json::Value> {
     let mut shares: Vec<_> = table.members.iter().zip(shares(table)).collect();
-    cold_sort::by_peer_name(&mut shares, |(member, _)| &member.name);
+    sort_by_peer_name(&mut shares, |(member, _)| &member.name);
     let line = |(founder, (owned, first)): (&MemberInfo, (usize, usize))| {
         let mut line = founder_json(founder);
         line["partitions"] = owned.into();

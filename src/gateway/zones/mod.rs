@@ -6,7 +6,6 @@ mod loss;
 mod tests;
 
 use super::text::plural;
-use crate::base::cold_sort;
 use crate::membership::{RoundTrips, Topology};
 use crate::ring::MemberId;
 use loss::Loss;
@@ -66,7 +65,7 @@ impl Zones {
             let measured = medians.range((position, 0)..(position + 1, 0));
             let mut round_trips: Vec<_> =
                 measured.map(|((_, other), ms)| ZoneRoundTrip { zone: names[*other].to_string(), ms: *ms }).collect();
-            cold_sort::by_key(&mut round_trips, |round_trip| round_trip.ms);
+            round_trips.sort_by_key(|round_trip| round_trip.ms);
 
             let name = names[position].to_string();
             let survives_loss = loss == Loss::default();

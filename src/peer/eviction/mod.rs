@@ -16,7 +16,6 @@ use super::cluster::health::Health;
 use super::env::Cx;
 use super::replica::Replica;
 use super::{Call, Now, Origin, Response};
-use crate::base::cold_sort;
 use crate::base::recency::RecentReads;
 use crate::broken::mutant;
 use crate::limits::{ROUND_BYTES_TARGET, SILENCE_MS, TRANSACTION_OPERATIONS_MAX};
@@ -309,7 +308,7 @@ fn queue_of(victims: Vec<Victim>, cluster: &Cluster) -> Queue {
     }
 
     let mut queue = Vec::from_iter(by_partition);
-    cold_sort::by_key(&mut queue, |(partition, _)| cluster.owners_of(*partition).iter().position(|owner| *owner == cluster.me()));
+    queue.sort_by_key(|(partition, _)| cluster.owners_of(*partition).iter().position(|owner| *owner == cluster.me()));
     queue.into()
 }
 

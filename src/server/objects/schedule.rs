@@ -6,7 +6,6 @@
 //!   streams, which thus do not wait for a whole backlog of stalled ones to take their turns.
 //! * A stream's *window* holds further chunks in flight. Windows are optional, and are equal shares of a separate pool.
 
-use crate::base::cold_sort;
 use crate::limits::{OBJECT_CHUNK_BYTES, OBJECT_WINDOW_CHUNKS, STREAM_IDLE_MS};
 use slotmap::{DefaultKey, SlotMap};
 use std::cmp::Reverse;
@@ -205,7 +204,7 @@ impl Schedule {
         }
 
         let mut laggards: Vec<&mut Stream> = self.streams.values_mut().filter(|stream| stream.overdue(now).is_some()).collect();
-        cold_sort::by_key(&mut laggards, |stream| Reverse(stream.overdue(now)));
+        laggards.sort_by_key(|stream| Reverse(stream.overdue(now)));
         for stream in laggards {
             let total: usize = wanted.iter().map(|bytes| self.lane_bytes_max.min(*bytes)).sum();
             let lane = &mut wanted[stream.direction as usize];

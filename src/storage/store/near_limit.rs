@@ -3,7 +3,6 @@
 //! The record is not stored. After a restart, a collection is noticed again with its next write.
 
 use super::Store;
-use crate::base::cold_sort;
 use crate::base::redacted::Redacted;
 use crate::limits::{DOCUMENT_BYTES_MAX, DOCUMENT_LEAVES_MAX};
 use crate::message::{database_suffix, is_internal_key, key_name};
@@ -76,7 +75,7 @@ impl NearLimit {
 
         self.0.push(new);
         if self.0.len() > KEYS_MAX {
-            cold_sort::by_key(&mut self.0, |large| Reverse(permille_of_limit(large.size)));
+            self.0.sort_by_key(|large| Reverse(permille_of_limit(large.size)));
             self.0.pop();
         }
     }

@@ -8,7 +8,6 @@ use super::link::Link;
 use super::notifications::{self, Setting};
 use super::replication::{self, Interpreter};
 use super::{Exit, KeyName};
-use crate::base::cold_sort;
 use crate::cli::redis_reply::{Reply, ReplyReader};
 use std::collections::HashMap;
 use std::io;
@@ -150,7 +149,7 @@ impl Feed {
         self.taken = self.update(|backlog| backlog.take(|key| self.resting.contains_key(key)));
 
         let mut keys = Vec::from_iter(self.taken.keys().cloned());
-        cold_sort::by_key(&mut keys, |key| key.database);
+        keys.sort_by_key(|key| key.database);
         keys
     }
 

@@ -3,7 +3,6 @@
 //! The best segments of earlier slices stay on a shortlist. A store with no more than one slice is ranked whole each time.
 
 use super::{Compaction, Victim, job};
-use crate::base::cold_sort;
 use crate::storage::log::segment;
 use crate::storage::maintenance::context::Cx;
 
@@ -77,7 +76,7 @@ impl Compaction {
             }
             ranked.extend(self.score(cx, &victim, used).map(|score| (score, victim)));
         }
-        cold_sort::by(&mut ranked, |(a, _), (b, _)| b.total_cmp(a));
+        ranked.sort_by(|(a, _), (b, _)| b.total_cmp(a));
 
         let best_ids = ranked.iter().map(|(_, victim)| victim.info.id).filter(|id| !self.suspect.contains(id));
         self.survey.shortlist = best_ids.take(SHORTLIST_SEGMENTS).collect();
