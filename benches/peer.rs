@@ -228,8 +228,8 @@ fn main() {
     let mut numbers = arguments.iter().filter_map(|argument| argument.parse::<f64>().ok());
     let (seconds, key_count) = (numbers.next().unwrap_or(2.0), numbers.next().unwrap_or(100_000.0) as u64);
     let filter: Vec<&String> = arguments.iter().filter(|argument| argument.parse::<f64>().is_err()).collect();
-    let dir = std::env::temp_dir().join(format!("henge-bench-peer-{}", std::process::id()));
-    let mut cluster = Cluster::new(&dir);
+    let dir = tempfile::tempdir().expect("a temporary directory");
+    let mut cluster = Cluster::new(dir.path());
     let keys: Vec<Bytes> = (0..key_count).map(|n| Bytes::from(format!("user:{n:08}"))).collect();
     let key = |n: u64| keys[(n.wrapping_mul(0x9e37_79b9_7f4a_7c15) % key_count) as usize].clone();
     let put = |key: Bytes, body: Body| {
@@ -268,5 +268,4 @@ fn main() {
         }
     }
     drop(cluster);
-    let _ = std::fs::remove_dir_all(&dir);
 }

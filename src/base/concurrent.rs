@@ -1,8 +1,6 @@
 //! Bounded concurrency within one task, for an operation on several keys.
 
-use std::future::poll_fn;
-use std::pin::Pin;
-use std::task::Poll;
+use futures_util::{FutureExt, StreamExt, stream};
 
 /// Runs up to `limit` futures concurrently and passes each index and result to `on_result` in completion order.
 /// Stops if `on_result` returns false.
@@ -11,31 +9,12 @@ pub(crate) async fn for_each_concurrent<F: Future>(
     futures: impl Iterator<Item = F>,
     mut on_result: impl FnMut(usize, F::Output) -> bool,
 ) {
-    let mut futures = futures.enumerate();
-    let mut running: Vec<(usize, Pin<Box<F>>)> = Vec::new();
-    loop {
-        let capacity = limit - running.len();
-        running.extend(futures.by_ref().take(capacity).map(|(index, future)| (index, Box::pin(future))));
-        if running.is_empty() {
-            return;
-        }
-        let done = poll_fn(|context| {
-            let mut done = Vec::new();
-            running.retain_mut(|(index, future)| match future.as_mut().poll(context) {
-                Poll::Ready(output) => {
-                    done.push((*index, output));
-                    false
-                }
-                Poll::Pending => true,
-            });
-            if done.is_empty() { Poll::Pending } else { Poll::Ready(done) }
-        });
-        for (index, output) in done.await {
-            if !on_result(index, output) {
-                return;
-            }
-        }
-    }
+    let numbered = futures.enumerate().map(|(index, future)| future.map(move |output| (index, output)));
+    // With a limit of zero, even an empty stream would never end.
+    let mut results = stream::iter(numbered).buffer_unordered(limit.max(1));
+    while let Some((index, output)) = results.next().await
+        && on_result(index, output)
+    {}
 }
 
 #[cfg(test)]
@@ -67,6 +46,12 @@ mod tests {
         .await;
         assert!(completed.iter().all(|completed| *completed));
         assert!(peak.get() <= 64 && peak.get() > 1, "{}", peak.get());
+    }
+
+    #[tokio::test]
+    async fn no_futures_need_no_room() {
+        let nothing = for_each_concurrent(0, std::iter::empty::<std::future::Ready<()>>(), |_, ()| true);
+        assert_eq!(nothing.now_or_never(), Some(()));
     }
 
     #[tokio::test]

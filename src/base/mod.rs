@@ -10,6 +10,8 @@ pub(crate) mod msgpack;
 #[cfg(feature = "server")]
 pub(crate) mod prefetch;
 #[cfg(feature = "server")]
+pub(crate) mod query_string;
+#[cfg(feature = "server")]
 pub(crate) mod recency;
 #[cfg(feature = "server")]
 pub(crate) mod redacted;

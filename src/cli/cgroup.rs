@@ -63,14 +63,13 @@ mod tests {
     const V2: &str = "30 24 0:26 / /cg rw,nosuid shared:4 - cgroup2 cgroup2 rw\n";
 
     fn limit(groups: &str, mounts: &str, files: &[(&str, &str)]) -> Option<u64> {
-        let root = std::env::temp_dir().join(format!("henge-cgroup-{}-{:?}", std::process::id(), std::thread::current().id()));
+        let directory = tempfile::tempdir().unwrap();
+        let root = directory.path();
         for (path, text) in [("proc/self/cgroup", groups), ("proc/self/mountinfo", mounts)].iter().chain(files) {
             std::fs::create_dir_all(root.join(path).parent().unwrap()).unwrap();
             std::fs::write(root.join(path), text).unwrap();
         }
-        let limit = memory_limit_under(&root);
-        std::fs::remove_dir_all(root).unwrap();
-        limit
+        memory_limit_under(root)
     }
 
     #[test]

@@ -2,6 +2,7 @@
 //! take `KEY.path`. Stored data never changes how an argument is parsed; it only decides whether to stop or warn.
 
 use super::key_path::{Database, KeyPath, parse_key};
+use super::layout::quoted;
 use super::{Exit, output};
 use crate::client::Client;
 use crate::message::{DatabaseId, Failure};
@@ -29,7 +30,7 @@ pub(super) async fn check(db: Database, argument: &str, access: Access, client: 
     let parsed = KeyPath::parse(db, argument, None)?;
     let meaning = describe(&parsed);
     let flag = if access == Access::Increment { "--path " } else { "" };
-    let explicit = format!("for {meaning} write {} {flag}{}", quote(&output::key_text(&parsed.key)), quote(&parsed.path));
+    let explicit = format!("for {meaning} write {} {flag}{}", quoted(&output::key_text(&parsed.key)), quoted(&parsed.path));
     let refuse = |code: u8, doubt: String| Exit::new(code, format!("{doubt}; {explicit}; nothing was done"));
     let doubt = |code: u8, doubt: String| {
         if access != Access::Read {
@@ -48,7 +49,7 @@ pub(super) async fn check(db: Database, argument: &str, access: Access, client: 
         Ok(None) => Ok(()),
         Ok(Some((other, parsed_exists))) => {
             let key = output::key_text(&other.key);
-            let selection = format!("for that key write {}", quote(&other.to_argument()));
+            let selection = format!("for that key write {}", quoted(&other.to_argument()));
             if parsed_exists {
                 doubt(Exit::USAGE, format!("{argument} is ambiguous, since the key {key} also exists; {selection}"))
             } else {
@@ -118,9 +119,4 @@ pub(super) fn lookup_of(key: &[u8], path: &str) -> Read {
 fn describe(target: &KeyPath) -> String {
     let key = output::key_text(&target.key);
     if target.path.is_empty() { format!("key {key}") } else { format!("path {} of key {key}", target.path) }
-}
-
-/// Quotes a word for a POSIX shell and for `henge shell`.
-fn quote(word: &str) -> String {
-    format!("'{}'", word.replace('\'', r#"'"'"'"#))
 }

@@ -126,8 +126,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_file_that_changes_while_it_is_read_is_an_error() {
-        let path = std::env::temp_dir().join(format!("henge-input-{:x}", rand::random::<u64>()));
-        let file = File::create_new(&path).unwrap();
+        let (file, path) = tempfile::NamedTempFile::new().unwrap().into_parts();
         let changes: [fn(&File) -> io::Result<()>; 3] =
             [|file| file.set_len(1), |file| file.set_len(3 << 20), |file| file.set_modified(std::time::UNIX_EPOCH)];
         for change in changes {
@@ -137,6 +136,5 @@ mod tests {
             let error = input.into_reader(ProgressBar::hidden()).unwrap().read_to_end(&mut Vec::new()).await.unwrap_err();
             assert!(error.to_string().contains("changed"), "{error}");
         }
-        std::fs::remove_file(path).unwrap();
     }
 }

@@ -1,4 +1,4 @@
-//! Text layout for a terminal: tables, line wrapping and counts.
+//! Text layout for a terminal: tables, line wrapping, shell words and counts.
 
 pub(super) use crate::gateway::text::plural;
 use comfy_table::presets::{NOTHING, UTF8_FULL_CONDENSED};
@@ -24,6 +24,11 @@ pub(super) fn wrap(text: &str, indent: usize) -> String {
         column.set_padding((0, 0));
     }
     cell.trim_fmt().replace('\n', &format!("\n{:indent$}", ""))
+}
+
+/// Quotes a word, if necessary, for a POSIX shell and for `henge shell`.
+pub(super) fn quoted(word: &str) -> String {
+    shlex::Quoter::new().allow_nul(true).quote(word).expect("only a NUL byte can be refused").into_owned()
 }
 
 /// Lists labelled counts, omitting zeros: `9 acknowledged, 1 rejected`. `None` if all are zero.

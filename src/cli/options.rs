@@ -427,6 +427,26 @@ impl std::fmt::Display for Source {
     }
 }
 
+/// Defines the deserializers of options that a file gives as the same text as their flags.
+macro_rules! deserialize_text {
+    ($($name:ident: $type:ty = $parse:ident;)*) => {$(
+        fn $name<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Result<Option<$type>, D::Error> {
+            Option::<String>::deserialize(deserializer)?.map(|text| $parse(&text).map_err(D::Error::custom)).transpose()
+        }
+    )*};
+}
+
+deserialize_text! {
+    deserialize_sync: SyncMode = parse_sync;
+    deserialize_size: u64 = parse_size;
+    deserialize_memory: u64 = parse_memory;
+    deserialize_repair_rate: u64 = parse_repair_rate;
+    deserialize_lease: u64 = parse_lease;
+    deserialize_lifetime: u64 = parse_lifetime;
+    deserialize_script_time: u64 = parse_script_time;
+    deserialize_zone_delay: u64 = parse_zone_delay;
+}
+
 /// Parses `always`, `interval:MS` or `never`.
 pub fn parse_sync(text: &str) -> Result<SyncMode, String> {
     match text.split_once(':') {
@@ -447,11 +467,6 @@ pub fn format_sync(sync: SyncMode) -> String {
 
 fn serialize_sync<S: serde::Serializer>(sync: &Option<SyncMode>, serializer: S) -> Result<S::Ok, S::Error> {
     sync.map(format_sync).serialize(serializer)
-}
-
-fn deserialize_sync<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Result<Option<SyncMode>, D::Error> {
-    let text = Option::<String>::deserialize(deserializer)?;
-    text.map(|text| parse_sync(&text).map_err(|reason| D::Error::custom(format!("invalid sync {text:?}: {reason}")))).transpose()
 }
 
 fn serialize_quorum<S: serde::Serializer>(quorum: &Option<Quorum>, serializer: S) -> Result<S::Ok, S::Error> {
@@ -480,29 +495,12 @@ fn serialize_size<S: serde::Serializer>(bytes: &Option<u64>, serializer: S) -> R
     bytes.map(format_size).serialize(serializer)
 }
 
-fn deserialize_size<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Result<Option<u64>, D::Error> {
-    let text = Option::<String>::deserialize(deserializer)?;
-    text.map(|text| parse_size(&text).map_err(|reason| D::Error::custom(format!("invalid size {text:?}: {reason}")))).transpose()
-}
-
-fn deserialize_memory<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Result<Option<u64>, D::Error> {
-    let text = Option::<String>::deserialize(deserializer)?;
-    text.map(|text| parse_memory(&text).map_err(|reason| D::Error::custom(format!("invalid memory {text:?}: {reason}"))))
-        .transpose()
-}
-
 fn parse_repair_rate(text: &str) -> Result<u64, String> {
     let bytes = parse_size(text.strip_suffix("/s").unwrap_or(text))?;
     if bytes < limits::PULL_BYTES_PER_SECOND_MIN {
         return Err(format!("the rate must be at least {}", format_size(limits::PULL_BYTES_PER_SECOND_MIN)));
     }
     Ok(bytes)
-}
-
-fn deserialize_repair_rate<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Result<Option<u64>, D::Error> {
-    let text = Option::<String>::deserialize(deserializer)?;
-    text.map(|text| parse_repair_rate(&text).map_err(|reason| D::Error::custom(format!("invalid rate {text:?}: {reason}"))))
-        .transpose()
 }
 
 fn deserialize_list<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Result<Option<Vec<String>>, D::Error> {
@@ -538,18 +536,10 @@ fn parse_lifetime(text: &str) -> Result<u64, String> {
     lifetime_ms.ok_or_else(|| "expected a duration from 1s to 90d, such as 12h (units: ms, s, m, h, d)".to_string())
 }
 
-fn deserialize_lifetime<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Result<Option<u64>, D::Error> {
-    Option::<String>::deserialize(deserializer)?.map(|text| parse_lifetime(&text).map_err(D::Error::custom)).transpose()
-}
-
 /// Parses `--script-time` into milliseconds.
 pub(super) fn parse_script_time(text: &str) -> Result<u64, String> {
     let time_ms = parse_ttl(text).ok().filter(|ms| (100..=600_000).contains(ms));
     time_ms.ok_or_else(|| "expected a duration from 100ms to 10m, such as 20s".to_string())
-}
-
-fn deserialize_script_time<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Result<Option<u64>, D::Error> {
-    Option::<String>::deserialize(deserializer)?.map(|text| parse_script_time(&text).map_err(D::Error::custom)).transpose()
 }
 
 /// Parses `--zone-delay` into milliseconds.
@@ -564,20 +554,12 @@ pub(super) fn parse_zone_delay(text: &str) -> Result<u64, String> {
     })
 }
 
-fn deserialize_zone_delay<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Result<Option<u64>, D::Error> {
-    Option::<String>::deserialize(deserializer)?.map(|text| parse_zone_delay(&text).map_err(D::Error::custom)).transpose()
-}
-
 pub(super) fn format_lease(ms: u64) -> String {
     if ms.is_multiple_of(1_000) { format!("{}s", ms / 1_000) } else { format!("{ms}ms") }
 }
 
 fn serialize_lease<S: serde::Serializer>(lease_ms: &Option<u64>, serializer: S) -> Result<S::Ok, S::Error> {
     lease_ms.map(format_lease).serialize(serializer)
-}
-
-fn deserialize_lease<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Result<Option<u64>, D::Error> {
-    Option::<String>::deserialize(deserializer)?.map(|text| parse_lease(&text).map_err(D::Error::custom)).transpose()
 }
 
 fn deserialize_weight<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Result<Option<u16>, D::Error> {

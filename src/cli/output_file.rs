@@ -1,4 +1,6 @@
 //! The target of `--output`. A regular file is replaced by a rename once it is complete; devices and pipes are written directly.
+//!
+//! The `atomic-write-file` crate cannot do this job: it fails on the network and FUSE mounts that have no sync.
 
 use crate::server::file_sync::{sync_if_supported, sync_parent};
 use rustix::fs::{Access, AtFlags, CWD};
@@ -7,6 +9,7 @@ use std::io::{self, ErrorKind, Write};
 use std::os::fd::{AsFd, AsRawFd};
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
+use tempfile::{NamedTempFile, TempPath};
 
 /// The name that selects standard output.
 pub(super) const STDOUT: &str = "-";
@@ -21,9 +24,8 @@ pub(super) struct OutputFile {
 
 struct Replacement {
     target: PathBuf,
-    temporary: PathBuf,
-    /// If set, the file gets its temporary name only when it is complete, so that no signal can leave it behind.
-    is_unnamed: bool,
+    /// `None` if the file gets a name only when it is complete, so that no signal can leave it behind.
+    temporary: Option<TempPath>,
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -76,12 +78,15 @@ impl OutputFile {
     }
 
     fn replacing(target: PathBuf, mode: u32) -> io::Result<OutputFile> {
-        let temporary = target.with_file_name(format!(".henge-{:016x}.part", rand::random::<u64>()));
-        let (file, is_unnamed) = match target.parent().and_then(|directory| create_unnamed(directory, mode)) {
-            Some(file) => (file, true),
-            None => (File::options().write(true).create_new(true).mode(mode).open(&temporary)?, false),
+        let (file, temporary) = match target.parent().and_then(|directory| create_unnamed(directory, mode)) {
+            Some(file) => (file, None),
+            None => {
+                let create = |path: &Path| File::options().write(true).create_new(true).mode(mode).open(path);
+                let (file, path) = create_beside(&target, create)?.into_parts();
+                (file, Some(path))
+            }
         };
-        Ok(OutputFile { file, replacement: Some(Replacement { target, temporary, is_unnamed }) })
+        Ok(OutputFile { file, replacement: Some(Replacement { target, temporary }) })
     }
 
     pub(super) fn write(&mut self, bytes: &[u8]) -> io::Result<()> {
@@ -93,16 +98,18 @@ impl OutputFile {
     }
 
     pub(super) fn commit(self) -> io::Result<()> {
-        let Some(Replacement { target, temporary, is_unnamed }) = &self.replacement else { return Ok(()) };
+        let Some(Replacement { target, temporary }) = self.replacement else { return Ok(()) };
         // A power cut must not replace the old contents with unwritten ones.
         if target.exists() {
             sync_if_supported(&self.file)?;
         }
 
-        if *is_unnamed {
-            rustix::fs::linkat(CWD, descriptor_path(&self.file), CWD, temporary, AtFlags::SYMLINK_FOLLOW)?;
-        }
-        fs::rename(temporary, target)
+        let link = |path: &Path| Ok(rustix::fs::linkat(CWD, descriptor_path(&self.file), CWD, path, AtFlags::SYMLINK_FOLLOW)?);
+        let temporary = match temporary {
+            Some(path) => path,
+            None => create_beside(&target, link)?.into_temp_path(),
+        };
+        Ok(temporary.persist(target)?)
     }
 
     /// Like `commit`, but a regular file also survives a power cut, as far as its file system can sync.
@@ -127,10 +134,9 @@ impl OutputFile {
     }
 }
 
-impl Drop for Replacement {
-    fn drop(&mut self) {
-        let _ = fs::remove_file(&self.temporary);
-    }
+/// Calls `create` with an unused name in the directory of `target`.
+fn create_beside<F>(target: &Path, create: impl FnMut(&Path) -> io::Result<F>) -> io::Result<NamedTempFile<F>> {
+    tempfile::Builder::new().prefix(".henge-").suffix(".part").make_in(target.parent().unwrap_or(target), create)
 }
 
 fn descriptor_path(file: &File) -> PathBuf {
@@ -154,9 +160,8 @@ mod tests {
 
     #[test]
     fn only_a_commit_replaces_a_file_and_it_keeps_the_mode_and_symbolic_links() -> io::Result<()> {
-        let directory = std::env::temp_dir().join(format!("henge-output-{:x}", rand::random::<u64>()));
-        let (file, link) = (directory.join("file"), directory.join("link"));
-        fs::create_dir(&directory)?;
+        let directory = tempfile::tempdir()?;
+        let (file, link) = (directory.path().join("file"), directory.path().join("link"));
         std::os::unix::fs::symlink("file", &link)?;
         OutputFile::save(&link, b"old")?;
         fs::set_permissions(&file, fs::Permissions::from_mode(0o640))?;
@@ -166,6 +171,6 @@ mod tests {
         OutputFile::save(&link, b"new")?;
         assert_eq!((fs::read(&file)?, fs::metadata(&file)?.mode() & 0o777), (b"new".to_vec(), 0o640));
         assert_eq!(fs::read_dir(&directory)?.count(), 2);
-        fs::remove_dir_all(directory)
+        Ok(())
     }
 }

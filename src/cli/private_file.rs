@@ -2,16 +2,14 @@
 
 use super::Exit;
 use crate::server::file_sync::{sync_if_supported, sync_parent};
-use std::fs::{self, File};
+use std::fs::File;
 use std::io::{self, Write};
 use std::os::unix::fs::OpenOptionsExt;
-use std::path::{Path, PathBuf};
+use std::path::Path;
+use tempfile::TempPath;
 
 /// A file that has been written and synced. It is removed when dropped, unless it is kept.
-pub(super) struct NewFile {
-    /// `None` once the file is kept.
-    path: Option<PathBuf>,
-}
+pub(super) struct NewFile(TempPath);
 
 impl NewFile {
     /// Creates a file that only its owner can read.
@@ -24,32 +22,21 @@ impl NewFile {
     }
 
     pub(super) fn keep(mut self) {
-        self.path = None;
+        self.0.disable_cleanup(true);
     }
 
     /// Keeps the file under another name, replacing any file there.
     pub(super) fn rename(self, target: &Path) -> Result<(), Exit> {
-        if let Some(path) = &self.path {
-            fs::rename(path, target).map_err(|error| failed(target, &error))?;
-        }
-        self.keep();
+        self.0.persist(target).map_err(|error| failed(target, &error.error))?;
         sync_parent(target).map_err(|error| failed(target, &error))
     }
 
     fn create(path: &Path, contents: &[u8], mode: u32) -> Result<NewFile, Exit> {
         let mut file = File::options().write(true).create_new(true).mode(mode).open(path).map_err(|error| failed(path, &error))?;
-        let created = NewFile { path: Some(path.to_path_buf()) };
+        let created = NewFile(TempPath::try_from_path(path).map_err(|error| failed(path, &error))?);
         let written = file.write_all(contents).and_then(|()| sync_if_supported(&file));
         written.and_then(|()| sync_parent(path)).map_err(|error| failed(path, &error))?;
         Ok(created)
-    }
-}
-
-impl Drop for NewFile {
-    fn drop(&mut self) {
-        if let Some(path) = &self.path {
-            let _ = fs::remove_file(path);
-        }
     }
 }
 

@@ -105,16 +105,11 @@ pub(super) fn parse_quorum(text: &str) -> Result<Quorum, String> {
     }
 }
 
-/// Parses a TTL into milliseconds.
+/// Parses a TTL into milliseconds. `5M` is refused, since it would be five months to the parser and five minutes to its writer.
 pub(super) fn parse_ttl(text: &str) -> Result<u64, String> {
-    const UNITS: [(&str, u64); 5] = [("ms", 1), ("s", 1_000), ("m", 60_000), ("h", 3_600_000), ("d", 86_400_000)];
-    let digits = text.find(|letter: char| !letter.is_ascii_digit()).unwrap_or(text.len());
-    let (number, unit) = text.split_at(digits);
-    let unit = UNITS.iter().find(|(name, _)| *name == unit).map(|(_, ms)| *ms);
-    let ms = number.parse::<u64>().ok().zip(unit).and_then(|(number, unit)| number.checked_mul(unit));
-    match ms {
-        Some(ms @ 1..=TTL_MS_MAX) => Ok(ms),
-        _ => Err("expected a duration from 1ms to 2920000d, such as 30s (units: ms, s, m, h, d)".to_string()),
+    match humantime::parse_duration(text).map(|duration| u64::try_from(duration.as_millis())) {
+        Ok(Ok(ms @ 1..=TTL_MS_MAX)) if !text.contains('M') => Ok(ms),
+        _ => Err("expected a duration from 1ms to 2920000d, such as 30s or 1h30m (units: ms, s, m, h, d, w)".to_string()),
     }
 }
 
@@ -148,7 +143,8 @@ mod tests {
         assert_eq!(parse_ttl("15m"), Ok(900_000));
         assert_eq!(parse_ttl("12h"), Ok(43_200_000));
         assert_eq!(parse_ttl("2920000d"), Ok(TTL_MS_MAX));
-        for invalid in ["", "30", "0s", "s", "-1s", "1.5s", "2920001d", "99999999999999999999d", "5 m", "5w"] {
+        assert_eq!(["1h30m", "2w", "1.5s"].map(parse_ttl), [Ok(5_400_000), Ok(1_209_600_000), Ok(1_500)]);
+        for invalid in ["", "0", "30", "0s", "s", "-1s", "5M", "1h30", "10us", "2920001d", "99999999999999999999d"] {
             assert!(parse_ttl(invalid).is_err(), "{invalid}");
         }
     }

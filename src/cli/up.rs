@@ -9,7 +9,7 @@ mod zones;
 
 use super::eviction::{parse_policy, parse_scopes, policy_without_scope};
 use super::form::parse_partitions;
-use super::layout::plural;
+use super::layout::{plural, quoted};
 use super::options::{
     PeerOptions, format_lease, format_sync, frontend_threads_parser, parse_lease, parse_memory, parse_script_time, parse_sync,
     parse_zone_delay,
@@ -599,22 +599,4 @@ fn last_line(path: &Path) -> Option<String> {
     let last = text.lines().rfind(|line| !line.trim().is_empty())?;
     // The caller's message gets its own prefix.
     Some(last.strip_prefix("henge: ").unwrap_or(last).to_string())
-}
-
-/// Quotes an argument for a POSIX shell if necessary.
-fn quoted(word: &str) -> String {
-    let plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-_./:=,@%+".contains(&byte);
-    if !word.is_empty() && word.bytes().all(plain) { word.to_string() } else { format!("'{}'", word.replace('\'', r"'\''")) }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::quoted;
-
-    #[test]
-    fn shell_arguments_are_quoted_when_needed() {
-        for (word, shown) in [("a/b-1.log", "a/b-1.log"), ("", "''"), ("a b", "'a b'"), ("it's", r"'it'\''s'"), ("$x", "'$x'")] {
-            assert_eq!(quoted(word), shown);
-        }
-    }
 }

@@ -12,6 +12,7 @@ use crate::ring::MemberId;
 use crate::vclock::Kind;
 use crate::wire::escaped;
 use comfy_table::Table;
+use std::time::{Duration, UNIX_EPOCH};
 
 /// The flags of `henge why`.
 #[derive(clap::Args, Clone, Debug)]
@@ -224,26 +225,15 @@ fn names(explained: &Explained, members: &[MemberId]) -> String {
     }
 }
 
-/// Formats Unix milliseconds as UTC. Uses 400-year eras starting in March, so that a leap day is the last day of its year.
+/// Formats Unix milliseconds as UTC.
 pub(super) fn time_text(ms: u64) -> String {
-    let days = ms / 86_400_000;
-    let ms_of_day = ms % 86_400_000;
-
-    // Count from 0000-03-01.
-    let days = days + 719_468;
-    let era = days / 146_097;
-    let day_of_era = days % 146_097;
-    let year_of_era = (day_of_era - day_of_era / 1_460 + day_of_era / 36_524 - day_of_era / 146_096) / 365;
-    let day_of_year = day_of_era - (365 * year_of_era + year_of_era / 4 - year_of_era / 100);
-    let shifted = (5 * day_of_year + 2) / 153;
-    let day = day_of_year - (153 * shifted + 2) / 5 + 1;
-    let month = if shifted < 10 { shifted + 3 } else { shifted - 9 };
-    let year = era * 400 + year_of_era + u64::from(month <= 2);
-
-    let h = ms_of_day / 3_600_000;
-    let m = ms_of_day / 60_000 % 60;
-    let s = ms_of_day / 1_000 % 60;
-    format!("{year:04}-{month:02}-{day:02} {h:02}:{m:02}:{s:02}.{:03} UTC", ms % 1_000)
+    // The longest TTL ends after the last year that RFC 3339 has.
+    const YEAR_10000_MS: u64 = 253_402_300_800_000;
+    if ms >= YEAR_10000_MS {
+        return "a time after the year 9999".to_string();
+    }
+    let time = humantime::format_rfc3339_millis(UNIX_EPOCH + Duration::from_millis(ms));
+    time.to_string().replace('T', " ").replace('Z', " UTC")
 }
 
 #[cfg(test)]
@@ -258,6 +248,8 @@ mod tests {
             (1_700_000_000_123, "2023-11-14 22:13:20.123 UTC"),
             (4_107_542_399_999, "2100-02-28 23:59:59.999 UTC"),
             (4_107_542_400_000, "2100-03-01 00:00:00.000 UTC"),
+            (253_402_300_799_999, "9999-12-31 23:59:59.999 UTC"),
+            (253_402_300_800_000, "a time after the year 9999"),
         ] {
             assert_eq!(time_text(ms), text);
         }

@@ -2,6 +2,7 @@
 
 use super::json::RingChange;
 use crate::membership::Phase;
+use bytesize::ByteSize;
 
 /// A count and a noun with a regular plural: `1 key`, `2 keys`.
 pub(crate) fn plural(count: impl std::fmt::Display, noun: &str) -> String {
@@ -16,14 +17,7 @@ pub(crate) fn sort_by_peer_name<T>(items: &mut [T], name: impl Fn(&T) -> &str) {
 
 /// Formats a byte count with a binary unit.
 pub(crate) fn bytes_text(bytes: u64) -> String {
-    const UNITS: [&str; 5] = ["B", "KiB", "MiB", "GiB", "TiB"];
-    let mut unit = 0;
-    let mut amount = bytes as f64;
-    while amount >= 1024.0 && unit + 1 < UNITS.len() {
-        amount /= 1024.0;
-        unit += 1;
-    }
-    if unit == 0 { format!("{bytes} B") } else { format!("{amount:.1} {}", UNITS[unit]) }
+    ByteSize(bytes).display().iec().to_string()
 }
 
 /// Formats milliseconds as a human-readable duration.

@@ -20,8 +20,15 @@ mod pem_files;
 mod redis_tls;
 #[cfg(feature = "cli")]
 mod redis_verifier;
-#[cfg(feature = "server")]
+#[cfg(all(feature = "server", target_os = "linux"))]
 pub(crate) mod send_queue;
+#[cfg(all(feature = "server", not(target_os = "linux")))]
+pub(crate) mod send_queue {
+    /// Other systems cannot tell, so only a reset counts as a loss.
+    pub(crate) fn unacknowledged_bytes(tcp: &tokio::net::TcpStream) -> u64 {
+        if tcp.peer_addr().is_ok() { 0 } else { u64::MAX }
+    }
+}
 #[cfg(feature = "server")]
 mod server_tls;
 mod session;

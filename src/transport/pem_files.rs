@@ -85,7 +85,8 @@ mod tests {
 
     #[test]
     fn settled_changes_are_installed_once_and_rejected_ones_are_retried_silently() {
-        let path = std::env::temp_dir().join(format!("henge-pem-{:x}", rand::random::<u64>()));
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("pem");
         let write = |text| std::fs::write(&path, text).unwrap();
         write("old");
         let (files, ()) = PemFiles::load([path.clone()], |_| Ok(())).unwrap();

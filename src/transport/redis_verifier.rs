@@ -6,7 +6,8 @@
 //! * An X.509 v1 certificate. It is accepted if a CA in that file has signed it directly.
 //! * One without alternative names. Its common name counts instead (RFC 6125, section 6.4.4).
 //!
-//! `redis-cli` checks no name at all. That would let anyone with a certificate from the same CA collect the password.
+//! Redis's own `utils/gen-test-certs.sh` makes the last two kinds. Checking no name at all would let anyone with a certificate
+//! from the same CA collect the password.
 
 use super::error::certificate_problem;
 use super::establish::server_name;

@@ -1,30 +1,19 @@
 //! Asks Linux how much of a connection's output the other host has yet to acknowledge.
 //!
-//! The `SIOCOUTQ` ioctl has the same number, but needs `unsafe`. The structures below are those of sock_diag(7).
+//! The `SIOCOUTQ` ioctl has the same number as sock_diag(7), but needs `unsafe`.
 
+use netlink_packet_core::{NLM_F_REQUEST, NetlinkMessage, NetlinkPayload};
+use netlink_packet_sock_diag::inet::{ExtensionFlags, InetRequest, SocketId, StateFlags};
+use netlink_packet_sock_diag::{AF_INET, AF_INET6, AF_NETLINK, IPPROTO_TCP, SockDiagMessage, TCP_LISTEN};
 use socket2::{Domain, Protocol, Socket, Type};
 use std::io::{self, Read};
-use std::net::{IpAddr, SocketAddr};
+use std::net::SocketAddr;
 use std::sync::Once;
 use tokio::net::TcpStream;
 
-const AF_NETLINK: i32 = 16;
 const NETLINK_SOCK_DIAG: i32 = 4;
-const SOCK_DIAG_BY_FAMILY: u16 = 20;
-const NLM_F_REQUEST: u16 = 1;
-const TCP_LISTEN: u8 = 10;
-const REQUEST_BYTES: u32 = 72;
-
-/// The offset of `nlmsg_type` in a reply.
-const TYPE_OFFSET: usize = 4;
-/// The offset of the negated `errno` in a reply that is an error.
-const ERROR_OFFSET: usize = 16;
-/// The offset of `idiag_state` in a reply.
-const STATE_OFFSET: usize = 17;
-/// The offset of `idiag_wqueue` in a reply.
-const SEND_QUEUE_OFFSET: usize = 76;
-
-type Reply = [u8; SEND_QUEUE_OFFSET + 4];
+/// A reply without extensions takes about 130 bytes.
+const REPLY_BYTES_MAX: usize = 1_024;
 
 /// Why the kernel has not reported on a connection.
 #[derive(Debug, thiserror::Error)]
@@ -43,10 +32,6 @@ enum QueryError {
 /// Requires: this end has not shut the connection down.
 pub(crate) fn unacknowledged_bytes(tcp: &TcpStream) -> u64 {
     let (Ok(local), Ok(remote)) = (tcp.local_addr(), tcp.peer_addr()) else { return u64::MAX };
-    if !cfg!(target_os = "linux") {
-        return 0;
-    }
-
     match query(local, remote) {
         Ok(bytes) => bytes.into(),
         // It has been reset in the meantime.
@@ -62,55 +47,47 @@ pub(crate) fn unacknowledged_bytes(tcp: &TcpStream) -> u64 {
 }
 
 fn query(local: SocketAddr, remote: SocketAddr) -> Result<u32, QueryError> {
-    let mut socket = Socket::new(Domain::from(AF_NETLINK), Type::DGRAM, Some(Protocol::from(NETLINK_SOCK_DIAG)))?;
+    let mut socket = Socket::new(Domain::from(i32::from(AF_NETLINK)), Type::DGRAM, Some(Protocol::from(NETLINK_SOCK_DIAG)))?;
 
     // The kernel has answered by the time that `send` returns.
     socket.set_nonblocking(true)?;
     socket.send(&request(local, remote))?;
+    let mut reply = [0; REPLY_BYTES_MAX];
+    let length = socket.read(&mut reply)?;
 
-    // An error repeats the request, so it is long enough too.
-    let mut reply: Reply = [0; _];
-    socket.read_exact(&mut reply)?;
-    parse(&reply)
-}
-
-fn parse(reply: &Reply) -> Result<u32, QueryError> {
-    let word_at = |offset: usize| std::array::from_fn(|index| reply[offset + index]);
-    if !reply[TYPE_OFFSET..].starts_with(&SOCK_DIAG_BY_FAMILY.to_ne_bytes()) {
-        let errno = i32::from_ne_bytes(word_at(ERROR_OFFSET)).wrapping_neg();
-        return Err(QueryError::Refused(io::Error::from_raw_os_error(errno)));
+    match NetlinkMessage::deserialize(&reply[..length]).map_err(io::Error::other)?.payload {
+        NetlinkPayload::InnerMessage(SockDiagMessage::InetResponse(found)) => match found.header.state {
+            // The kernel looks a socket up as it does for a packet, so it falls back to the listener, which reports its backlog.
+            TCP_LISTEN => Err(QueryError::Listener),
+            _ => Ok(found.header.send_queue),
+        },
+        NetlinkPayload::Error(error) => Err(QueryError::Refused(error.to_io())),
+        _ => Err(QueryError::Refused(io::ErrorKind::InvalidData.into())),
     }
-
-    // The kernel looks a socket up as it does for a packet, so it falls back to the listener. That reports its backlog here.
-    if reply[STATE_OFFSET] == TCP_LISTEN {
-        return Err(QueryError::Listener);
-    }
-    Ok(u32::from_ne_bytes(word_at(SEND_QUEUE_OFFSET)))
 }
 
 fn request(local: SocketAddr, remote: SocketAddr) -> Vec<u8> {
-    // `nlmsghdr`, without a sequence number or a sender.
-    let mut request = Vec::from(REQUEST_BYTES.to_ne_bytes());
-    request.extend(SOCK_DIAG_BY_FAMILY.to_ne_bytes());
-    request.extend(NLM_F_REQUEST.to_ne_bytes());
-    request.extend([0; 8]);
+    let mut message = NetlinkMessage::from(SockDiagMessage::InetRequest(InetRequest {
+        family: if local.is_ipv4() { AF_INET } else { AF_INET6 },
+        protocol: IPPROTO_TCP,
+        extensions: ExtensionFlags::empty(),
+        states: StateFlags::all(),
+        socket_id: SocketId {
+            source_port: local.port(),
+            destination_port: remote.port(),
+            source_address: local.ip(),
+            destination_address: remote.ip(),
+            interface_id: interface_of(local).max(interface_of(remote)),
+            // Any cookie.
+            cookie: [0xff; 8],
+        },
+    }));
+    message.header.flags = NLM_F_REQUEST;
+    message.finalize();
 
-    // `inet_diag_req_v2`, without extensions, for a socket in any state.
-    request.extend([i32::from(Domain::for_address(local)) as u8, i32::from(Protocol::TCP) as u8, 0, 0]);
-    request.extend([0xff; 4]);
-
-    // `inet_diag_sockid`, for any cookie.
-    request.extend(local.port().to_be_bytes());
-    request.extend(remote.port().to_be_bytes());
-    for address in [local.ip(), remote.ip()] {
-        match address {
-            IpAddr::V4(address) => request.extend(address.octets().into_iter().chain([0; 12])),
-            IpAddr::V6(address) => request.extend(address.octets()),
-        }
-    }
-    request.extend(interface_of(local).max(interface_of(remote)).to_ne_bytes());
-    request.extend([0xff; 8]);
-    request
+    let mut bytes = vec![0; message.buffer_len()];
+    message.serialize(&mut bytes);
+    bytes
 }
 
 /// A link-local address binds its connection to an interface, without which the kernel does not find it. Otherwise 0.
@@ -121,7 +98,7 @@ fn interface_of(address: SocketAddr) -> u32 {
     }
 }
 
-#[cfg(all(test, target_os = "linux"))]
+#[cfg(test)]
 mod tests {
     use super::*;
     use std::io::Write;

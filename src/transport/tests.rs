@@ -15,15 +15,14 @@ fn server_tls() -> ServerTls {
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
     let (ca, key) = (CertifiedIssuer::self_signed(params, KeyPair::generate().unwrap()).unwrap(), KeyPair::generate().unwrap());
     let certificate = CertificateParams::new(["127.0.0.1".into()]).unwrap().signed_by(&key, &ca).unwrap();
-    let dir = std::env::temp_dir().join(format!("henge-transport-{:x}", rand::random::<u64>()));
-    std::fs::create_dir(&dir).unwrap();
+    let directory = tempfile::tempdir().unwrap();
+    let dir = directory.path();
     let [ca, certificate, key] =
         [("ca", ca.pem()), ("cert", certificate.pem()), ("key", key.serialize_pem())].map(|(name, pem)| {
             std::fs::write(dir.join(name), pem).unwrap();
             dir.join(name)
         });
     let tls = ServerTls::load(TlsFiles { ca, certificate, key }, "127.0.0.1:1", false).unwrap();
-    std::fs::remove_dir_all(dir).unwrap();
     tls
 }
 
@@ -123,10 +122,9 @@ impl Issued {
         let builder = ServerConfig::builder_with_provider(identity::provider()).with_protocol_versions(&[version]).unwrap();
         let config = Arc::new(builder.with_no_client_auth().with_cert_resolver(Arc::new(SingleCertAndKey::from(certified))));
 
-        let file = std::env::temp_dir().join(format!("henge-transport-{:x}", rand::random::<u64>()));
+        let file = tempfile::NamedTempFile::new().unwrap().into_temp_path();
         std::fs::write(&file, &self.ca).unwrap();
         let loader = RedisTls { verification: Verification::Against(&file), identity: None, host: "127.0.0.1", name: None }.load();
-        std::fs::remove_file(file).unwrap();
 
         let mut diallers = Vec::new();
         for (dialler, tls) in [("peer", ClientTls::new(self.ca.as_bytes())), ("loader", loader)] {

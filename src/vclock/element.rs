@@ -5,7 +5,6 @@
 
 use bytes::Bytes;
 use std::borrow::Cow;
-use std::fmt::Write;
 
 const ESCAPE: char = '\u{10FFFF}';
 
@@ -18,14 +17,7 @@ pub fn element_name(member: &[u8]) -> String {
 pub(crate) fn element_text(member: &[u8]) -> Cow<'_, str> {
     match std::str::from_utf8(member) {
         Ok(text) if !text.starts_with(ESCAPE) => text.into(),
-        _ => {
-            let mut name = String::with_capacity(ESCAPE.len_utf8() + 2 * member.len());
-            name.push(ESCAPE);
-            for byte in member {
-                write!(name, "{byte:02x}").expect("writing to a String cannot fail");
-            }
-            name.into()
-        }
+        _ => format!("{ESCAPE}{:x}", Bytes::copy_from_slice(member)).into(),
     }
 }
 

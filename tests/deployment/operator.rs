@@ -187,7 +187,7 @@ async fn the_commands_on_keys_reach_every_database() {
     ] {
         assert_contains(&run(peer, command, 0).await.stdout, &[expected]);
     }
-    assert_contains(&run(peer, "del a.b --db 7", 2).await.stderr, &["but the key a.b does", r"write 'a\.b'"]);
+    assert_contains(&run(peer, "del a.b --db 7", 2).await.stderr, &["but the key a.b does", r#"write "a\\.b""#]);
     for command in ["get doc", "why doc", "put doc 2", "put new 2 --if-absent", "incr count", "expire doc 1h", "del doc"] {
         assert_contains(&run(peer, &format!("{command} --db 7 --json"), 0).await.stdout, &[r#""db":7"#]);
     }

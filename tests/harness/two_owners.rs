@@ -12,7 +12,7 @@ use henge::unstable::storage::{OpenFiles, OpenOptions, Store, StoreOptions, exec
 use henge::unstable::vclock::{Actor, Dot, DotSet, Entry, ExpiresAt, Generation, Kind, Path, Timestamp, Version, pack};
 use henge::unstable::wire;
 use std::collections::VecDeque;
-use std::path::PathBuf;
+use tempfile::TempDir;
 
 /// Network cost of a pull.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -31,7 +31,7 @@ struct Node {
 
 /// The two owners. All writes use one external actor, so that both can receive identical versions.
 pub struct TwoOwners {
-    dir: PathBuf,
+    _dir: TempDir,
     nodes: Vec<Node>,
     in_flight: VecDeque<(usize, PeerMessage)>,
     now: Now,
@@ -44,10 +44,10 @@ const PARTITION: PartitionId = PartitionId(0);
 impl TwoOwners {
     /// Creates two empty owners.
     pub fn new(name: &str) -> TwoOwners {
-        let dir = std::env::temp_dir().join(format!("henge-{name}-{}", std::process::id()));
+        let dir = TempDir::with_prefix(format!("henge-{name}-")).expect("a temporary directory");
         let now = Now { monotonic_ms: 1, wall_ms: 1_700_000_000_000 };
         let node = |index: u64| {
-            let dir = dir.join(format!("owner-{index}"));
+            let dir = dir.path().join(format!("owner-{index}"));
             std::fs::create_dir_all(&dir).expect("a temporary directory");
             let disk = FileDisk::open(&dir).expect("the data directory is unlocked");
             let options =
@@ -66,7 +66,7 @@ impl TwoOwners {
         };
         let nodes = vec![node(0), node(1)];
         let cost = Cost { bytes: 0, frames: 0 };
-        let mut owners = TwoOwners { dir, nodes, in_flight: VecDeque::new(), now, cost, dots: 0 };
+        let mut owners = TwoOwners { _dir: dir, nodes, in_flight: VecDeque::new(), now, cost, dots: 0 };
         let founder = |index: usize| MemberInfo {
             member: owners.id(index),
             name: format!("p{index}"),
@@ -217,12 +217,6 @@ impl TwoOwners {
                 _ => self.put(&[1], &key, "a small value of some bytes"),
             }
         }
-    }
-}
-
-impl Drop for TwoOwners {
-    fn drop(&mut self) {
-        let _ = std::fs::remove_dir_all(&self.dir);
     }
 }
 

@@ -86,7 +86,8 @@ async fn a_socket_is_reached_and_a_query_gives_the_database_and_the_password() {
     }
 
     servers.shell("redis-cli -s s -a p@hunter2 CONFIG SET requirepass 'p?db=hunter2'", 0).await;
-    assert_load(&servers, &format!("'redis://:p?db=hunter2@127.0.0.1:{port}/2'"), 0, "1 key: 1 acknowledged").await;
+    assert_load(&servers, &format!("'redis://:p?db=hunter2@127.0.0.1:{port}/2'"), 2, "percent-encode the password").await;
+    assert_load(&servers, &format!("'redis://:p%3Fdb=hunter2@127.0.0.1:{port}/2'"), 0, "1 key: 1 acknowledged").await;
 }
 
 #[tokio::test]

@@ -24,8 +24,8 @@ fn resolve(line: &[&str], file: Option<&Path>) -> Result<EffectiveOptions, Exit>
     EffectiveOptions::resolve(options, &global(), &matches, file)
 }
 
-fn write_config(text: &str, test: &str) -> PathBuf {
-    let file = std::env::temp_dir().join(format!("henge-options-{}-{test}.toml", std::process::id()));
+fn write_config(text: &str) -> tempfile::TempPath {
+    let file = tempfile::NamedTempFile::new().unwrap().into_temp_path();
     std::fs::write(&file, text).unwrap();
     file
 }
@@ -38,10 +38,8 @@ fn source_of(effective: &EffectiveOptions, name: &str) -> Source {
 fn flags_override_the_file_which_overrides_defaults() {
     let file = write_config(
         "listen = '127.0.0.1:1'\nzone = 'rack'\nweight = 3\nsync = 'interval:250'\nsecret-file = '/s'\nno-hedge = true",
-        "over",
     );
     let effective = resolve(&["--listen", "127.0.0.1:2", "--insecure"], Some(&file)).unwrap();
-    std::fs::remove_file(file).unwrap();
     let options = &effective.options;
     assert_eq!(options.listen.as_deref(), Some("127.0.0.1:2"));
     assert_eq!((options.zone.as_deref(), options.weight, options.sync), (Some("rack"), Some(3), Some(SyncMode::Interval(250))));
@@ -83,10 +81,9 @@ fn file_errors_report_location_and_valid_values() {
         ("listen = [1", &["line 1"]),
         ("quarantine = true", &["quarantine"]),
     ];
-    for (number, (text, parts)) in invalid.into_iter().enumerate() {
-        let file = write_config(text, &format!("wrong-{number}"));
+    for (text, parts) in invalid {
+        let file = write_config(text);
         let error = resolve(&[], Some(&file)).expect_err(text);
-        std::fs::remove_file(file).unwrap();
         let message = error.message.unwrap();
         assert_eq!(error.code, Exit::USAGE);
         assert!(parts.iter().all(|part| message.contains(part)), "{text}: {message}");
@@ -110,9 +107,8 @@ fn file_errors_do_not_show_secrets() {
     let s3 = ["s3-secret-key = top31415926", "s3-secret-key = 31415926", "s3_secret_key = '31415926'"];
     let token = ["client-token = top31415926", "client-token = 31415926", "HENGE_CLIENT_TOKEN='31415926'"];
     for line in s3.into_iter().chain(token) {
-        let file = write_config(line, "secret");
+        let file = write_config(line);
         let message = PeerOptions::from_file(&file).expect_err("the line is invalid").message.unwrap();
-        std::fs::remove_file(file).unwrap();
         assert!(message.contains("line 1") && !message.contains("31415926"), "{message}");
     }
 }

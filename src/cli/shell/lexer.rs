@@ -90,6 +90,13 @@ mod tests {
     }
 
     #[test]
+    fn a_word_that_a_message_has_quoted_is_read_back() {
+        for word in ["a/b-1.log", "", "a b", "it's $x", r"a\.b", "{user}:1", "[0", r#"say "hi"\"#, "石"] {
+            assert_eq!(split(&crate::cli::layout::quoted(word)).unwrap(), [word]);
+        }
+    }
+
+    #[test]
     fn unclosed_quotes_and_brackets_are_rejected() {
         for line in ["put k 'a", "put k \"a", "put k {\"a\": 1", "put k [\"a]", "put k \"a\\"] {
             assert!(split(line).is_err(), "{line}");

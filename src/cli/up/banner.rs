@@ -1,8 +1,9 @@
 //! What `henge up` prints once the cluster is ready.
 
-use super::{Args, PeerProcess, PeerSpec, quoted, s3};
+use super::{Args, PeerProcess, PeerSpec, s3};
 use crate::cli::cluster::survey::inspect;
 use crate::cli::layout::plural;
+use crate::cli::layout::quoted;
 use crate::cli::options::format_sync;
 use crate::cli::{Exit, output};
 use crate::client::Connector;

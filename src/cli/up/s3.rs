@@ -1,9 +1,9 @@
 //! `DIR/s3.env`: the variables that point S3 clients at a local cluster.
 
-use super::quoted;
 use super::security::{list_tokens, unused_name};
 use crate::auth::{Grant, Rights};
 use crate::cli::Exit;
+use crate::cli::layout::quoted;
 use crate::cli::private_file::NewFile;
 use crate::cli::token::{self, NewToken};
 use crate::client::{Admin, Connector};

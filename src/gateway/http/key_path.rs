@@ -80,7 +80,11 @@ fn name(text: &str) -> Result<String, Problem> {
 }
 
 /// Percent-decodes a URL component.
-pub(super) fn percent_decode(text: &str) -> Result<Vec<u8>, InvalidEscape> {
+fn percent_decode(text: &str) -> Result<Vec<u8>, InvalidEscape> {
+    check_escapes(text).map(|()| percent_encoding::percent_decode_str(text).collect())
+}
+
+pub(super) fn check_escapes(text: &str) -> Result<(), InvalidEscape> {
     for (index, _) in text.match_indices('%') {
         let digits = text.as_bytes().get(index + 1..index + 3);
         if !digits.is_some_and(|digits| digits.iter().all(u8::is_ascii_hexdigit)) {
@@ -88,7 +92,7 @@ pub(super) fn percent_decode(text: &str) -> Result<Vec<u8>, InvalidEscape> {
             return Err(InvalidEscape(escape));
         }
     }
-    Ok(percent_encoding::percent_decode_str(text).collect())
+    Ok(())
 }
 
 #[cfg(test)]

@@ -1,7 +1,8 @@
 //! Query string parsing.
 
-use super::key_path::percent_decode;
+use super::key_path::check_escapes;
 use super::problem::{Kind, Problem};
+use crate::base::query_string;
 use crate::limits::{REPLICAS_MAX, REQUEST_DEADLINE_MS_MAX, TTL_MS_MAX};
 use crate::message::{Expiry, Quorum};
 use crate::ops::{Consistency, Filter, Read};
@@ -22,8 +23,7 @@ impl Query {
     /// Parses a query string, accepting only the `known` parameters.
     pub(super) fn parse(text: Option<&str>, known: &[&str]) -> Result<Query, Problem> {
         let mut pairs: Vec<(String, Option<Vec<u8>>)> = Vec::new();
-        for pair in text.unwrap_or_default().split('&').filter(|pair| !pair.is_empty()) {
-            let (name, value) = pair.split_once('=').map_or((pair, None), |(name, value)| (name, Some(value)));
+        for (name, value) in query_string::pairs(text.unwrap_or_default()) {
             let name = decode(name).map(|name| String::from_utf8_lossy(&name).into_owned())?;
 
             if !known.contains(&name.as_str()) {
@@ -178,9 +178,9 @@ fn digits(text: &str) -> Option<u64> {
     text.bytes().all(|byte| byte.is_ascii_digit()).then(|| text.parse().ok()).flatten()
 }
 
-/// Percent-decodes with `+` as a space, as in form encoding.
 fn decode(text: &str) -> Result<Vec<u8>, Problem> {
-    percent_decode(&text.replace('+', " ")).map_err(|error| bad_query(error.to_string()))
+    check_escapes(text).map_err(|error| bad_query(error.to_string()))?;
+    Ok(query_string::decode(text))
 }
 
 fn bad_query(detail: impl Into<String>) -> Problem {

@@ -55,7 +55,7 @@ pub(super) async fn read(state: &AppState, target: ReadTarget, method: &Method, 
     read.session = request_context(headers)?;
 
     if query.flag("redirect")? {
-        return Ok(redirect(state, &read.key, uri).await);
+        return Ok(redirect(state, &read.key, uri, &query).await);
     }
     if read.consistency == Consistency::Linearizable {
         // A majority meets `r=one`.

@@ -1,5 +1,6 @@
 //! The head of a request, from which handlers take what they understand.
 
+use crate::base::query_string;
 use crate::limits::s3::PARAMETERS_MAX;
 use crate::ops::s3::{Code, Error};
 use axum::http::request::Parts;
@@ -189,17 +190,13 @@ impl Request {
 
 /// Decodes `NAME=VALUE&...`.
 pub(super) fn parse_query(query: &str) -> Result<Vec<(String, String)>, Error> {
-    let pairs = query.split('&').filter(|pair| !pair.is_empty());
-    if pairs.clone().count() > PARAMETERS_MAX {
+    if query_string::pairs(query).count() > PARAMETERS_MAX {
         return Err(Code::InvalidURI.because(format!("a query may have at most {PARAMETERS_MAX} parameters")));
     }
 
-    let decode = |text: &str| match percent_decode_str(&text.replace('+', " ")).decode_utf8() {
-        Ok(decoded) => Ok(decoded.into_owned()),
-        Err(_) => Err(Code::InvalidURI.because("a query parameter is not UTF-8")),
-    };
-    let pairs = pairs.map(|pair| pair.split_once('=').unwrap_or((pair, "")));
-    pairs.map(|(name, value)| Ok((decode(name)?, decode(value)?))).collect()
+    let not_text = |_| Code::InvalidURI.because("a query parameter is not UTF-8");
+    let decode = |text: &str| String::from_utf8(query_string::decode(text)).map_err(not_text);
+    query_string::pairs(query).map(|(name, value)| Ok((decode(name)?, decode(value.unwrap_or_default())?))).collect()
 }
 
 /// Decodes `/BUCKET/NAME`.

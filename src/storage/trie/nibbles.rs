@@ -92,9 +92,7 @@ impl Nibbles {
 
 impl fmt::Debug for Nibbles {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        for byte in &self.bytes {
-            write!(f, "{byte:02x}")?;
-        }
+        write!(f, "{:x}", bytes::Bytes::copy_from_slice(&self.bytes))?;
         if let Some(odd_nibble) = self.odd_nibble {
             write!(f, "{odd_nibble:x}")?;
         }

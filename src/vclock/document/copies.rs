@@ -20,7 +20,7 @@ impl From<serde_json::Error> for MalformedConflicts {
 pub(crate) fn to_bytes(value: &Value) -> Bytes {
     let text_or_hex = |member: Bytes| match str::from_utf8(&member) {
         Ok(text) => text.to_string(),
-        Err(_) => member.iter().map(|byte| format!("{byte:02x}")).collect(),
+        Err(_) => format!("{member:x}"),
     };
     match value {
         Value::Bytes(bytes) | Value::Json(bytes) | Value::Counter(bytes) => bytes.clone(),

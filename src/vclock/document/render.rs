@@ -385,7 +385,7 @@ fn bytes_value(version: &Version) -> Value {
 fn bytes_text(bytes: &[u8]) -> String {
     match std::str::from_utf8(bytes) {
         Ok(text) => text.to_owned(),
-        Err(_) => bytes.iter().map(|byte| format!("{byte:02x}")).collect(),
+        Err(_) => format!("{:x}", Bytes::copy_from_slice(bytes)),
     }
 }
 

@@ -2,6 +2,7 @@
 //!
 //! No error quotes the URL. If a password has an unescaped delimiter, any part of the URL can be a piece of it.
 
+use crate::base::query_string;
 use bytes::Bytes;
 use percent_encoding::percent_decode_str;
 use std::ffi::OsString;
@@ -12,8 +13,6 @@ const PORT_DEFAULT: u16 = 6379;
 /// A parameter with one of these in its name only tunes a client library.
 const TUNING_WORDS: [&str; 10] =
     ["timeout", "interval", "retry", "retries", "pool", "idle", "keepalive", "connections", "conns", "lifetime"];
-/// A parameter with one of these in its name takes a text, which may have an unescaped `@`.
-const TEXT_WORDS: [&str; 4] = ["pass", "user", "name", "ssl"];
 
 #[derive(Clone, Default, PartialEq)]
 #[cfg_attr(test, derive(Debug))]
@@ -62,8 +61,8 @@ impl Url {
         // This fragment skips the verification in redis-rs. Here only a flag does.
         let (location, query) = split_query(text.strip_suffix("#insecure").unwrap_or(text));
         let mut url = Url::of_location(location)?;
-        for (index, parameter) in query.split('&').filter(|parameter| !parameter.is_empty()).enumerate() {
-            url.apply(parameter, index + 1)?;
+        for (number, (name, value)) in (1..).zip(query_string::pairs(query)) {
+            url.apply(name, value.ok_or(UrlError::UnknownParameter(number))?, number)?;
         }
         Ok(url)
     }
@@ -114,15 +113,14 @@ impl Url {
     }
 
     /// Applies one `NAME=VALUE` of the query.
-    fn apply(&mut self, parameter: &str, number: usize) -> Result<(), UrlError> {
-        let (name, text) = parameter.split_once('=').ok_or(UrlError::UnknownParameter(number))?;
+    fn apply(&mut self, name: &str, text: &str, number: usize) -> Result<(), UrlError> {
         if text.is_empty() {
             return Ok(());
         }
 
         // Libraries write the same name in snake case or in camel case.
         let name = name.replace(['_', '-'], "").to_ascii_lowercase();
-        let value: Vec<u8> = percent_decode_str(&text.replace('+', " ")).collect();
+        let value = query_string::decode(text);
         let is_consistent = match name.as_str() {
             "db" | "database" | "virtualhost" => set(&mut self.database, text.parse().map_err(|_| UrlError::InvalidValue(number))?),
             "username" | "user" => set(&mut self.user, value.into()),
@@ -159,22 +157,9 @@ fn split_scheme(text: &str) -> Option<(&str, &str)> {
     if text.starts_with("unix:/") && !text.starts_with("unix://") { text.split_once(':') } else { text.split_once("://") }
 }
 
-/// A password may have an unescaped `?` before the host, or an unescaped `@` in the query. So a `?` before the last `@` begins the
-/// query only if it follows a valid address, and a parameter can account for that `@`.
+/// The first `?` begins the query, also within a password.
 pub(super) fn split_query(text: &str) -> (&str, &str) {
-    let last_at_sign = text.rfind('@').unwrap_or(0);
-    for (index, _) in text.match_indices('?') {
-        let location = &text[..index];
-        if index >= last_at_sign || (has_text_parameter(&text[index + 1..last_at_sign]) && Url::of_location(location).is_ok()) {
-            return (location, &text[index + 1..]);
-        }
-    }
-    (text, "")
-}
-
-fn has_text_parameter(query: &str) -> bool {
-    let mut parameters = query.split('&').filter_map(|parameter| parameter.split_once('='));
-    parameters.any(|(name, _)| !name.contains('@') && TEXT_WORDS.iter().any(|word| name.to_ascii_lowercase().contains(word)))
+    text.split_once('?').unwrap_or((text, ""))
 }
 
 fn transport_of(scheme: &str) -> Result<Transport, UrlError> {
@@ -220,7 +205,7 @@ mod tests {
             ("redis://host", plain()),
             ("VALKEY://host/", plain()),
             ("redis://secret@host", Url { password: Some("secret".into()), ..plain() }),
-            ("redis://:a:b@c/d?%25@host/2", Url { password: Some("a:b@c/d?%".into()), database: Some(2), ..plain() }),
+            ("redis://:a:b@c/d%3F%25@host/2", Url { password: Some("a:b@c/d?%".into()), database: Some(2), ..plain() }),
             (
                 "redis://ada:x@host:1",
                 Url { address: "host:1".into(), user: Some("ada".into()), password: Some("x".into()), ..plain() },
@@ -236,12 +221,9 @@ mod tests {
     }
 
     #[test]
-    fn a_password_may_look_like_a_query() {
-        for (user, password) in [(":", "a?b=c"), (":", "a?password=c"), ("", "a?b=c"), ("ada:", "12?db=3"), (":", "a@b?c=d&e")] {
-            for query in ["", "?db=1", "?client_name=a@b"] {
-                let text = format!("redis://{user}{password}@host{query}");
-                assert_eq!(parse_redis_url(&text), Some(("host:6379".into(), Some(password.into()))), "{text}");
-            }
+    fn a_password_with_an_unescaped_question_mark_is_refused() {
+        for credentials in [":a?b=c", ":a?password=c", "a?b=c", "ada:12?db=3", ":a@b?c=d&e"] {
+            assert_eq!(parse_redis_url(&format!("redis://{credentials}@host")), None, "{credentials}");
         }
     }
 

@@ -4,47 +4,29 @@ mod portable;
 
 use super::*;
 use crate::storage::{DiskJob, OpenOptions, Record, execute, open, try_read_inline};
-
-/// A temporary directory, removed on drop.
-struct TempDir(PathBuf);
-
-impl TempDir {
-    fn new(name: &str) -> TempDir {
-        let path = std::env::temp_dir().join(format!("henge-file-disk-{}-{name}", std::process::id()));
-        let _ = fs::remove_dir_all(&path);
-        TempDir(path)
-    }
-}
-
-impl Drop for TempDir {
-    fn drop(&mut self) {
-        let _ = fs::remove_dir_all(&self.0);
-    }
-}
+use tempfile::{NamedTempFile, tempdir};
 
 #[test]
 fn the_data_directory_lock_is_exclusive() {
-    let dir = TempDir::new("lock");
-    let disk = FileDisk::open(&dir.0).unwrap();
-    let error = FileDisk::open(&dir.0).err().expect("the directory is locked").to_string();
+    let dir = tempdir().unwrap();
+    let disk = FileDisk::open(dir.path()).unwrap();
+    let error = FileDisk::open(dir.path()).err().expect("the directory is locked").to_string();
     assert!(error.contains(&format!("pid {}", std::process::id())), "{error}");
     drop(disk);
-    FileDisk::open(&dir.0).unwrap();
+    FileDisk::open(dir.path()).unwrap();
 }
 
 #[test]
 fn the_error_for_an_unusable_directory_includes_its_path() {
-    let dir = TempDir::new("file");
-    fs::write(&dir.0, b"").unwrap();
-    let error = FileDisk::open(&dir.0).err().expect("the path is a file").to_string();
+    let file = NamedTempFile::new().unwrap();
+    let error = FileDisk::open(file.path()).err().expect("the path is a file").to_string();
     assert!(error.contains("henge-file-disk"), "{error}");
-    fs::remove_file(&dir.0).unwrap();
 }
 
 #[test]
 fn files_are_written_read_moved_listed_and_removed() {
-    let dir = TempDir::new("files");
-    let disk = FileDisk::open(&dir.0).unwrap();
+    let dir = tempdir().unwrap();
+    let disk = FileDisk::open(dir.path()).unwrap();
     disk.make_dir("log").unwrap();
     disk.make_dir("log").unwrap();
     assert_eq!(disk.open("log/a", Mode::Write).err().map(|error| error.reason), Some(Reason::NotFound));
@@ -73,8 +55,8 @@ fn files_are_written_read_moved_listed_and_removed() {
 
 #[test]
 fn preallocation_keeps_existing_data_and_reads_as_zeros() {
-    let dir = TempDir::new("preallocation");
-    let disk = FileDisk::open(&dir.0).unwrap();
+    let dir = tempdir().unwrap();
+    let disk = FileDisk::open(dir.path()).unwrap();
     let file = disk.open("a", Mode::Create).unwrap();
     disk.write_at(&file, 0, b"abc").unwrap();
     if disk.set_aside(&file, 8_192).unwrap() {
@@ -86,8 +68,8 @@ fn preallocation_keeps_existing_data_and_reads_as_zeros() {
 
 #[test]
 fn pipe_preserves_order() {
-    let dir = TempDir::new("pipe");
-    let disk = FileDisk::open(&dir.0).unwrap();
+    let dir = tempdir().unwrap();
+    let disk = FileDisk::open(dir.path()).unwrap();
     let mut consumed = Vec::new();
     let produced = disk.pipe(|emit| (0..1_000).map(emit).count(), |number| consumed.push(number));
     assert_eq!((produced, consumed), (1_000, (0..1_000).collect()));
@@ -95,8 +77,8 @@ fn pipe_preserves_order() {
 
 #[test]
 fn a_written_record_is_recovered_on_reopen() {
-    let dir = TempDir::new("store");
-    let disk = FileDisk::open(&dir.0).unwrap();
+    let dir = tempdir().unwrap();
+    let disk = FileDisk::open(dir.path()).unwrap();
     let options = OpenOptions { segment_bytes_min: 8 << 10, ..OpenOptions::new(0, 1) };
     let mut log = open(&disk, &options, &mut |_, _, _| {}).unwrap().log;
     let appended = log.append(&Record::Clock { partition: 1, epoch: 1, clock: b"clock" }).unwrap();

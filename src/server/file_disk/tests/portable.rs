@@ -36,8 +36,8 @@ impl Disk for Portable {
 
 #[test]
 fn the_log_grows_reads_and_recovers_with_portable_calls_only() {
-    let dir = TempDir::new("portable");
-    let (disk, mut files) = (Portable(FileDisk::open(&dir.0).unwrap()), OpenFiles::default());
+    let dir = tempdir().unwrap();
+    let (disk, mut files) = (Portable(FileDisk::open(dir.path()).unwrap()), OpenFiles::default());
     let options = OpenOptions { segment_bytes_min: 8 << 10, ..OpenOptions::new(0, 1) };
     let mut log = open(&disk, &options, &mut |_, _, _| {}).unwrap().log;
     let record = Record::Clock { partition: 1, epoch: 1, clock: &[7; 9_000] };
