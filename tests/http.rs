@@ -3,6 +3,7 @@
 mod access;
 mod conditional;
 mod generated_client;
+mod nulls;
 mod objects;
 mod proxy;
 mod semantics;

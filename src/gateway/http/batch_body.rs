@@ -1,4 +1,6 @@
 //! The JSON bodies of batches, and the parts that other bodies share with them.
+//!
+//! A member that is null counts as absent, since generated clients send it so. Only `json` can have null as its value.
 
 use super::context::parse_context;
 use super::key_path::check_key;
@@ -126,15 +128,10 @@ struct PutEntry {
     key: Box<RawValue>,
     #[serde(default, deserialize_with = "present")]
     json: Option<Box<RawValue>>,
-    #[serde(default, deserialize_with = "present")]
     text: Option<String>,
-    #[serde(default, deserialize_with = "present")]
     base64: Option<String>,
-    #[serde(default, deserialize_with = "present")]
     content_type: Option<String>,
-    #[serde(default, deserialize_with = "present")]
     context: Option<String>,
-    #[serde(default, deserialize_with = "present")]
     ttl: Option<Box<RawValue>>,
 }
 
@@ -142,13 +139,16 @@ struct PutEntry {
 #[serde(deny_unknown_fields)]
 struct DeleteEntry {
     key: Box<RawValue>,
-    #[serde(default, deserialize_with = "present")]
     context: Option<String>,
 }
 
 /// Treats `null` as a value, not as an absent member.
 pub(super) fn present<'de, D: Deserializer<'de>, T: Deserialize<'de>>(from: D) -> Result<Option<T>, D::Error> {
     T::deserialize(from).map(Some)
+}
+
+pub(super) fn is_null(json: &RawValue) -> bool {
+    json.get() == "null"
 }
 
 fn check_count(count: usize, count_max: usize) -> Result<(), Problem> {
@@ -219,7 +219,8 @@ impl ValueFields {
             let content_type = self.content_type.as_deref().unwrap_or_default();
             Body::of_type(content_type, bytes).map_err(|error| bad_body(&format!("content_type: {error}")))
         };
-        match (self.json, self.text, self.base64) {
+        let has_bytes = self.text.is_some() || self.base64.is_some();
+        match (self.json.filter(|json| !(has_bytes && is_null(json))), self.text, self.base64) {
             (Some(_), ..) if self.content_type.is_some() => {
                 Err(bad_body("content_type applies only to text and base64; json is always application/json"))
             }
@@ -293,9 +294,10 @@ mod tests {
         for invalid in [
             r#"{"key":"a","json":1,"content_type":"application/json"}"#,
             r#"{"key":"a","text":"x","content_type":"image"}"#,
-            r#"{"key":"a","text":"x","content_type":null}"#,
             r#"{"key":"a","content_type":"image/png"}"#,
             r#"{"key":"a"}"#,
+            r#"{"key":"a","text":null}"#,
+            r#"{"key":null,"text":"x"}"#,
             r#"{"key":"a","json":1,"text":"x"}"#,
             r#"{"key":"","text":"x"}"#,
             r#"{"key":7,"text":"x"}"#,
@@ -303,8 +305,6 @@ mod tests {
             r#"{"key":"a","base64":"a"}"#,
             r#"{"key":"a","text":"x","ttl":0}"#,
             r#"{"key":"a","text":"x","context":""}"#,
-            r#"{"key":"a","text":"x","ttl":null}"#,
-            r#"{"key":"a","text":null,"base64":""}"#,
             r#"{"key":"a","text":"x","more":1}"#,
             r#"{"text":"x"}"#,
         ] {

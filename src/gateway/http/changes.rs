@@ -1,7 +1,7 @@
 //! `/changes`: the next page of the change feed, for which a request may wait.
 
 use super::batch::{EntryResult, check_headers};
-use super::batch_body::{Entries, bad_body, parse_bytes, parse_key, parse_object, present};
+use super::batch_body::{Entries, bad_body, parse_bytes, parse_key, parse_object};
 use super::body::read_body;
 use super::meter::{note_keys, note_wait};
 use super::problem::{Kind, Problem};
@@ -44,19 +44,13 @@ struct PageJson {
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct RequestJson {
-    #[serde(default, deserialize_with = "present")]
     prefix: Option<Box<RawValue>>,
-    #[serde(default, deserialize_with = "present")]
     key: Option<Box<RawValue>>,
-    /// It may be `null`, so that a loop needs no special first request.
     cursor: Option<String>,
     /// In seconds.
-    #[serde(default, deserialize_with = "present")]
     wait: Option<u32>,
-    #[serde(default, deserialize_with = "present")]
     limit: Option<u32>,
-    #[serde(default)]
-    refresh: Entries,
+    refresh: Option<Entries>,
 }
 
 impl EventJson {
@@ -121,6 +115,7 @@ async fn next_page(state: &AppState, request: ChangesRequest) -> Result<PageJson
 /// The peer checks the ranges, as it does for native clients.
 fn parse_request(body: &[u8], last_writer_wins: bool) -> Result<ChangesRequest, Problem> {
     let RequestJson { prefix, key, cursor, wait, limit, refresh } = parse_object(strip_bom(body))?;
+    let refresh = refresh.unwrap_or_default();
     let subject = match (prefix, key) {
         (Some(prefix), None) => Subject::Prefix(parse_bytes(&prefix, "prefix")?.into()),
         (None, Some(key)) => Subject::Key(parse_key(&key)?),

@@ -1,6 +1,6 @@
 //! `/doc/KEY/PATH`: documents and their paths.
 
-use super::batch_body::{Entries, bad_body, parse_bytes, parse_object, present};
+use super::batch_body::{Entries, bad_body, parse_bytes, parse_object};
 use super::body::read_body;
 use super::key_path::{KeyPath, parse_document_url};
 use super::meter::note_keys;
@@ -108,11 +108,8 @@ fn parse_write(state: &AppState, parts: &Parts, parameters: &[&str]) -> Result<(
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Update {
-    #[serde(default, deserialize_with = "present")]
     increment: Option<i64>,
-    #[serde(default, deserialize_with = "present")]
     add: Option<Entries>,
-    #[serde(default, deserialize_with = "present")]
     remove: Option<Entries>,
 }
 

@@ -1,7 +1,7 @@
 //! `/transact`: tests and changes the keys of one hash tag atomically.
 
 use super::batch::check_headers;
-use super::batch_body::{Entries, ValueFields, bad_body, parse_expire, parse_key, parse_object, parse_ttl, present};
+use super::batch_body::{Entries, ValueFields, bad_body, is_null, parse_expire, parse_key, parse_object, parse_ttl, present};
 use super::body::read_body;
 use super::conditional::{etag_text, precondition_failed};
 use super::meter::note_keys;
@@ -21,6 +21,7 @@ use axum::extract::{Extension, Request};
 use axum::http::StatusCode;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
+use std::collections::BTreeMap;
 
 const AFTER_UNKNOWN: &str =
     "GET a key with ?linearizable to check; repeat the request only if one of its conditions fails once it has taken effect";
@@ -36,29 +37,18 @@ struct Transaction {
 #[serde(deny_unknown_fields)]
 struct Operation {
     key: Box<RawValue>,
-    #[serde(default)]
-    path: String,
-    #[serde(default, deserialize_with = "present")]
+    path: Option<String>,
     if_match: Option<String>,
-    #[serde(default)]
-    if_absent: bool,
+    if_absent: Option<bool>,
     #[serde(default, deserialize_with = "present")]
     json: Option<Box<RawValue>>,
-    #[serde(default, deserialize_with = "present")]
     text: Option<String>,
-    #[serde(default, deserialize_with = "present")]
     base64: Option<String>,
-    #[serde(default, deserialize_with = "present")]
     content_type: Option<String>,
-    #[serde(default, deserialize_with = "present")]
     merge: Option<Box<RawValue>>,
-    #[serde(default, deserialize_with = "present")]
     increment: Option<i64>,
-    #[serde(default)]
-    delete: bool,
-    #[serde(default, deserialize_with = "present")]
+    delete: Option<bool>,
     ttl: Option<Box<RawValue>>,
-    #[serde(default, deserialize_with = "present")]
     expire: Option<Box<RawValue>>,
 }
 
@@ -113,14 +103,33 @@ pub(super) async fn post(Extension(state): Extension<AppState>, request: Request
 /// The steps of each operation.
 fn parse_steps(body: &[u8]) -> Result<Vec<Vec<KeyStep>>, Problem> {
     let operations = parse_object::<Transaction>(strip_bom(body))?.operations;
-    operations.parse(TRANSACTION_OPERATIONS_MAX, |json| parse_object::<Operation>(json.get().as_bytes())?.into_steps())
+    operations.parse(TRANSACTION_OPERATIONS_MAX, |json| Operation::parse(json.get().as_bytes())?.into_steps())
 }
 
 impl Operation {
+    /// Decides whether `"json": null` is a value. It is absent beside another change. It is also absent if the client sends null for
+    /// other members too, and the operation has a use without a value: it only tests, or sets the key's expiry.
+    fn parse(object: &[u8]) -> Result<Operation, Problem> {
+        let mut operation: Operation = parse_object(object)?;
+        if operation.json.as_deref().is_some_and(is_null) {
+            let members: BTreeMap<String, &RawValue> = parse_object(object)?;
+            let has_other_nulls = members.values().filter(|value| is_null(value)).count() > 1;
+            let has_other_change = operation.merge.is_some() || operation.increment.is_some() || operation.delete == Some(true);
+            let has_condition = operation.if_match.is_some() || operation.if_absent == Some(true);
+            let needs_no_value = (has_condition || operation.expire.is_some()) && operation.ttl.is_none();
+            if has_other_change || (has_other_nulls && needs_no_value) {
+                operation.json = None;
+            }
+        }
+        Ok(operation)
+    }
+
     fn into_steps(self) -> Result<Vec<KeyStep>, Problem> {
         let Operation { key, path, if_match, if_absent, json, text, base64, content_type, merge, increment, delete, ttl, expire } =
             self;
         let key = parse_key(&key)?;
+        let path = path.unwrap_or_default();
+        let if_absent = if_absent.unwrap_or_default();
         Path::parse(&path).map_err(|error| bad_body(&error.to_string()))?;
 
         let required = if_match.map(|tag| match tag.parse::<ETag>() {
@@ -131,7 +140,7 @@ impl Operation {
         let conditions = required.transpose()?.into_iter().chain(if_absent.then_some(Condition::Absent)).collect();
 
         let has_value = json.is_some() || text.is_some() || base64.is_some() || content_type.is_some();
-        let change = match (has_value, merge, increment, delete) {
+        let change = match (has_value, merge, increment, delete.unwrap_or_default()) {
             (false, None, None, false) => None,
             (true, None, None, false) => match (ValueFields { json, text, base64, content_type }).into_body()? {
                 body if path.is_empty() => Some(Change::Put(body)),
