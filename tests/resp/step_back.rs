@@ -106,8 +106,17 @@ async fn a_peer_that_stutters_is_named_and_avoided_until_it_recovers() {
         (overview["peers"][victim]["state"] == "slow" && overview["health"]["level"] == "degraded").then_some(())
     })
     .await;
-    let ready = slow.http().get("/readyz/serial").await;
-    assert_eq!((ready.status, ready.header("henge-slow")), (200, Some("lag")));
+
+    // Only a balancer's probe moves clients. It comes last, so the other one has had as much time to take effect.
+    let mut observed = Redis::connect(slow.address_of(Frontend::Serial)).await;
+    let mut balanced = Redis::connect(slow.resp()).await;
+    assert_eq!([observed.call("PING").await, balanced.call("PING").await], ["+PONG", "+PONG"]);
+    for (path, headers) in [("/readyz/serial", &[][..]), ("/readyz/sharded", &[("Henge-Balancer", "test")])] {
+        let ready = slow.http().request("GET", path, headers, None).await;
+        assert_eq!((ready.status, ready.header("henge-slow")), (200, Some("lag")));
+    }
+    assert_eq!(balanced.next().await, None);
+    assert_eq!(observed.call("PING").await, "+PONG");
 
     // A client learns of it from the peer, at its first request there.
     let reads_at_slow = async || slow.status().await.unwrap().member.requests.gets;

@@ -16,6 +16,9 @@ use axum::response::{IntoResponse, Response};
 pub(super) const PORT_PREFIX: &str = "/readyz/";
 /// Says that a ready peer has stepped back, and why, so that a load balancer can prefer the others.
 const SLOW: &str = "henge-slow";
+/// Marks the check of a load balancer that sends new connections elsewhere while this peer lags. It is a header, since the
+/// previous release refuses an unknown query parameter, and a balancer checks both releases during an upgrade.
+const BALANCER: &str = "henge-balancer";
 
 /// Liveness: succeeds whenever the process can respond.
 pub(super) async fn alive(request: Request) -> HandlerResult {
@@ -58,8 +61,8 @@ pub(super) async fn port_ready(Extension(state): Extension<AppState>, request: R
         if !state.backend().has_substitute(frontend).await {
             return Ok(response);
         }
-        // A slow disk hardly delays them once the peer has stepped back.
-        if cause == Slowness::Lag {
+        // A slow disk hardly delays them once the peer has stepped back. Without a balancer, they would only come back.
+        if cause == Slowness::Lag && request.headers().contains_key(BALANCER) {
             state.backend().report_diversion(frontend).await;
         }
     }
