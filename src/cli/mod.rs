@@ -68,6 +68,7 @@ mod size;
 mod status;
 mod synonyms;
 mod tally;
+mod tilde;
 mod tls;
 mod token;
 mod top;
@@ -181,7 +182,7 @@ pub fn main() -> u8 {
         }
     };
 
-    match runtime.block_on(dispatch(cli.command, &cli.global, &matches)) {
+    match tilde::check_arguments(&matches).and_then(|()| runtime.block_on(dispatch(cli.command, &cli.global, &matches))) {
         Ok(()) => 0,
         Err(exit) => {
             if let Some(message) = exit.message {

@@ -5,7 +5,7 @@
 use super::global::read_text;
 use super::request_flags::{parse_quorum, parse_ttl};
 use super::size::{format_size, parse_size};
-use super::{Exit, GlobalArgs, cgroup};
+use super::{Exit, GlobalArgs, cgroup, tilde};
 use crate::gateway::json::quorum_text;
 use crate::limits;
 use crate::message::{Quorum, SyncMode};
@@ -245,6 +245,9 @@ pub(super) const DEFAULT_ZONE: &str = "default";
 /// The options whose values are never shown. Each has a twin with the suffix `-file`.
 const SECRET_OPTIONS: [&str; 2] = ["client-token", "s3-secret-key"];
 
+/// An option is a path if its name ends in one of these.
+const PATH_SUFFIXES: [&str; 5] = ["dir", "-file", "tls-ca", "tls-cert", "tls-key"];
+
 /// The format of the log on stderr.
 #[derive(clap::ValueEnum, Deserialize, Serialize, Clone, Copy, PartialEq, Eq, Debug)]
 #[serde(rename_all = "kebab-case")]
@@ -309,7 +312,7 @@ impl PeerOptions {
         let text = read_text(file).map_err(|error| invalid(format!("read failed: {error}")))?;
 
         // The parser's own rendering takes several lines, and an error message has one.
-        toml::from_str(&text).map_err(|error| {
+        let options: PeerOptions = toml::from_str(&text).map_err(|error| {
             let offset = error.span().map_or(0, |span| span.start);
             let index = text.bytes().take(offset).filter(|byte| *byte == b'\n').count();
             let line = text.lines().nth(index).unwrap_or_default().trim();
@@ -320,7 +323,14 @@ impl PeerOptions {
                 return invalid(format!("line {}: expected {name} or {name}-file, once, with a quoted value", index + 1));
             }
             invalid(format!("line {} ({line}): {}", index + 1, error.message().trim_end()))
-        })
+        })?;
+
+        for (name, value) in options.map()? {
+            if let Some(path) = value.as_str().filter(|_| PATH_SUFFIXES.iter().any(|suffix| name.ends_with(suffix))) {
+                tilde::check(Path::new(path)).map_err(|reason| invalid(format!("{name}: {reason}")))?;
+            }
+        }
+        Ok(options)
     }
 
     /// The number of options that are set.

@@ -3,9 +3,9 @@
 mod lexer;
 
 use super::layout::plural;
-use super::{Exit, GlobalArgs, del, expire, get, help, incr, output, patch, put, query, scan, status, why};
+use super::{Exit, GlobalArgs, del, expire, get, help, incr, output, patch, put, query, scan, status, tilde, why};
 use crate::client::Client;
-use clap::{Parser, Subcommand};
+use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 use rustyline::DefaultEditor;
 use rustyline::error::ReadlineError;
 use std::io::{BufRead, IsTerminal};
@@ -178,8 +178,9 @@ async fn execute(line: &str, client: &Client, json: bool) -> Result<Outcome, Exi
         *topic = topic.to_lowercase();
     }
 
-    let line = match ShellLine::try_parse_from(&argv) {
-        Ok(line) => line,
+    let parsed = ShellLine::command().try_get_matches_from(&argv);
+    let (line, matches) = match parsed.and_then(|matches| Ok((ShellLine::from_arg_matches(&matches)?, matches))) {
+        Ok(parsed) => parsed,
         Err(error) => {
             help::print(&error);
             return Ok(if error.use_stderr() { Outcome::Failed } else { Outcome::Succeeded });
@@ -188,6 +189,7 @@ async fn execute(line: &str, client: &Client, json: bool) -> Result<Outcome, Exi
 
     let json = json || line.json;
     let result = match line.command {
+        _ if let Err(exit) = tilde::check_arguments(&matches) => Err(exit),
         ShellCommand::Put(args) => put::run_with_client(args, client, json).await,
         ShellCommand::Get(args) => get::run_with_client(args, client, json).await,
         ShellCommand::Query(args) => query::run_with_client(args, client, json).await,

@@ -55,6 +55,29 @@ async fn config_check_agrees_with_serve() {
 }
 
 #[tokio::test]
+async fn a_tilde_that_no_shell_has_expanded_is_refused() {
+    let folder = Folder::new("deploy-tilde");
+    fs::write(folder.path().join("henge.toml"), "dir = '~/data'").unwrap();
+    for (variable, line, place) in [
+        (None, "serve --stop-at-eof --config henge.toml", "henge.toml: dir:"),
+        (None, "config check henge.toml", "henge.toml: dir:"),
+        (Some("HENGE_DIR"), "serve --stop-at-eof", "environment"),
+        (Some("HENGE_DEFAULT_DIR"), "config", "environment"),
+        (Some("HENGE_TLS_CA"), "config", "environment"),
+        (None, "serve --stop-at-eof --dir=~/data", "command line"),
+        (None, "tls init --dir=~ada/tls peer", "command line"),
+        (None, "gen --output=~/records", "command line"),
+    ] {
+        let mut henge = command(PROGRAM);
+        henge.current_dir(folder.path()).envs(variable.map(|name| (name, "~/data"))).args(line.split(' '));
+        let output = run(&mut henge).await;
+        assert_eq!(output.code, Some(2), "{line}: {output:?}");
+        assert_contains(&output.stderr, &[place, "begins with ~"]);
+    }
+    assert_eq!(fs::read_dir(folder.path()).unwrap().count(), 1);
+}
+
+#[tokio::test]
 async fn up_refuses_invalid_eviction_flags_before_it_starts_a_peer() {
     let folder = Folder::new("deploy-up-eviction");
     let cases = [

@@ -93,6 +93,22 @@ fn file_errors_report_location_and_valid_values() {
 }
 
 #[test]
+fn no_path_in_a_file_begins_with_a_tilde() {
+    let command = GlobalArgs::augment_args(command());
+    let is_path = |argument: &&clap::Arg| argument.get_value_parser().type_id() == clap::builder::ValueParser::path_buf().type_id();
+    let names = command.get_arguments().filter(is_path).filter_map(clap::Arg::get_long);
+    let names = Vec::from_iter(names.filter(|name| *name != "token-file"));
+    assert!(names.contains(&"dir") && names.contains(&"tls-key"), "{names:?}");
+
+    for name in names {
+        let message = PeerOptions::from_file(&write_config(&format!("{name} = '~/x'"))).expect_err(name).message.unwrap();
+        assert!(message.contains(&format!("{name}: ~/x begins with ~")), "{message}");
+        assert!(PeerOptions::from_file(&write_config(&format!("{name} = './~/x'"))).is_ok(), "{name}");
+    }
+    assert!(PeerOptions::from_file(&write_config("s3-secret-key = '~secret'\nname = '~'")).is_ok());
+}
+
+#[test]
 fn sync_modes_round_trip_and_invalid_ones_are_rejected() {
     for mode in [SyncMode::Always, SyncMode::Interval(250), SyncMode::Never] {
         assert_eq!(parse_sync(&format_sync(mode)), Ok(mode));
