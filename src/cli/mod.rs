@@ -26,7 +26,6 @@ mod global;
 mod health;
 mod help;
 mod incr;
-mod indent;
 mod input_file;
 mod input_value;
 mod key_filter;

@@ -1,12 +1,12 @@
 //! Command output: values on standard output, diagnostics on standard error.
 
 use super::Exit;
-use super::indent::indent;
 use crate::gateway::json::{ValueJson, checksum_text};
 pub(super) use crate::gateway::text::{bytes_text, duration_text};
 use crate::message::{DatabaseId, Manifest, Value, database_suffix, key_name};
 use crate::vclock::json_text;
 use crate::wire::{escaped, escaped_except};
+use jsonformat::Indentation;
 use std::collections::BTreeMap;
 use std::io::{ErrorKind, IsTerminal, Write};
 
@@ -66,6 +66,11 @@ pub(super) fn value_bytes(value: &Value, indented: bool) -> Vec<u8> {
             _ => json.to_vec(),
         },
     }
+}
+
+/// Puts each member and element on its own line. Unlike `serde_json::Value`, this keeps their order and the digits of numbers.
+fn indent(json: &[u8]) -> Vec<u8> {
+    jsonformat::format(&String::from_utf8_lossy(json), Indentation::TwoSpace).trim_end().into()
 }
 
 /// Stands in for the bytes of a large object.
@@ -131,6 +136,13 @@ mod tests {
 
     fn json(text: &'static str) -> Value {
         Value::Json(Bytes::from_static(text.as_bytes()))
+    }
+
+    #[test]
+    fn indenting_keeps_strings_numbers_and_order() {
+        let shown = indent(br#"{"z":{"b\"{,":[1,2.50],"c":[]},"d":{},"e":"x\\"}"#);
+        let expected = "{\n  \"z\": {\n    \"b\\\"{,\": [\n      1,\n      2.50\n    ],\n    \"c\": []\n  },\n  \"d\": {},\n  \"e\": \"x\\\\\"\n}";
+        assert_eq!(String::from_utf8(shown).unwrap(), expected);
     }
 
     #[test]

@@ -10,6 +10,8 @@
 use super::dot_set_codec::with_encoded;
 use super::{DotSet, PackError, decode_dot_set};
 use crate::limits::CONTEXT_BYTES_MAX;
+use base64::Engine;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use bytes::Bytes;
 use siphasher::sip128::{Hasher128, SipHasher24};
 use smallvec::SmallVec;
@@ -120,37 +122,12 @@ impl SignedContext {
 
     /// Encodes a signed context as unpadded base64url (RFC 4648, section 5).
     pub fn to_text(signed: &[u8]) -> String {
-        let mut text = String::with_capacity(signed.len().div_ceil(3) * 4);
-        for group in signed.chunks(3) {
-            let bits = group.iter().fold(0u32, |bits, byte| bits << 8 | u32::from(*byte)) << (8 * (3 - group.len()));
-            for digit in 0..=group.len() {
-                let sextet = (bits >> (18 - 6 * digit)) as usize & 63;
-                text.push(char::from(BASE64URL_ALPHABET[sextet]));
-            }
-        }
-        text
+        URL_SAFE_NO_PAD.encode(signed)
     }
 
     /// Decodes the text form without verifying the MAC.
     pub fn from_text(text: &str) -> Result<Bytes, ContextError> {
-        let mut signed = Vec::with_capacity(text.len() / 4 * 3 + 2);
-        for group in text.trim().as_bytes().chunks(4) {
-            let mut bits = 0u32;
-            for digit in group {
-                let value = BASE64URL_ALPHABET.iter().position(|known| known == digit).ok_or(ContextError::Damaged)?;
-                bits = bits << 6 | value as u32;
-            }
-            bits <<= 6 * (4 - group.len());
-
-            let (bytes, unused) = bits.to_be_bytes()[1..]
-                .split_at_checked(group.len() - 1)
-                .map(|(a, b)| (a.to_vec(), b.to_vec()))
-                .ok_or(ContextError::Damaged)?;
-            if bytes.is_empty() || unused.iter().any(|byte| *byte != 0) {
-                return Err(ContextError::Damaged);
-            }
-            signed.extend(bytes);
-        }
+        let signed = URL_SAFE_NO_PAD.decode(text.trim()).map_err(|_| ContextError::Damaged)?;
         Ok(signed.into())
     }
 }
@@ -160,8 +137,6 @@ impl fmt::Debug for SigningKey {
         write!(f, "SigningKey {{ number: {}, secret: … }}", self.number)
     }
 }
-
-const BASE64URL_ALPHABET: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
 
 fn decode_body(body: &mut &[u8]) -> Result<SignedContext, PackError> {
     let context = decode_dot_set(body)?;

@@ -1,6 +1,7 @@
 //! Encodes the commands of a Redis benchmark without allocating.
 
 use bytes::BytesMut;
+use core::fmt::NumBuffer;
 
 /// Appends a command.
 pub(super) fn push_command(out: &mut BytesMut, args: &[&[u8]]) {
@@ -12,21 +13,11 @@ pub(super) fn push_command(out: &mut BytesMut, args: &[&[u8]]) {
     }
 }
 
-/// Formats digits by hand: `format!` costs more than the rest of the command, and a slow generator would understate the server's
-/// speed.
+/// `format!` costs more than the rest of the command, and a slow generator would understate the server's speed.
 fn push_number(out: &mut BytesMut, type_byte: u8, number: usize) {
-    // Fits a type byte, 20 digits and CRLF.
-    let mut text = *b"                      \r\n";
-    let mut at = text.len() - 2;
-    let mut rest = number;
-    while rest > 0 || at == text.len() - 2 {
-        at -= 1;
-        text[at] = b'0' + (rest % 10) as u8;
-        rest /= 10;
-    }
-
-    text[at - 1] = type_byte;
-    out.extend_from_slice(&text[at - 1..]);
+    out.extend_from_slice(&[type_byte]);
+    out.extend_from_slice(number.format_into(&mut NumBuffer::new()).as_bytes());
+    out.extend_from_slice(b"\r\n");
 }
 
 #[cfg(test)]

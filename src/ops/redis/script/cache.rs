@@ -4,6 +4,7 @@ use crate::broken::mutant;
 use crate::limits::{RESP_SCRIPT_BYTES_MAX, RESP_SCRIPT_CACHE_BYTES_MAX};
 use crate::ops::redis::response::Response;
 use aws_lc_rs::digest::{Digest, SHA1_FOR_LEGACY_USE_ONLY, SHA256, digest};
+use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
@@ -56,9 +57,7 @@ fn to_lowercase_digest(sha1: &[u8]) -> Option<[u8; DIGEST_BYTES]> {
 }
 
 pub(super) fn sha1_hex(bytes: &[u8]) -> String {
-    let digits =
-        digest(&SHA1_FOR_LEGACY_USE_ONLY, bytes).as_ref().iter().flat_map(|byte| [byte >> 4, byte & 15]).collect::<Vec<_>>();
-    digits.into_iter().map(|digit| char::from(b"0123456789abcdef"[usize::from(digit)])).collect()
+    format!("{:x}", Bytes::copy_from_slice(digest(&SHA1_FOR_LEGACY_USE_ONLY, bytes).as_ref()))
 }
 
 pub(super) fn names_publish(source: &[u8]) -> bool {
