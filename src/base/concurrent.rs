@@ -1,6 +1,7 @@
 //! Bounded concurrency within one task, for an operation on several keys.
 
-use futures_util::{FutureExt, StreamExt, stream};
+use futures_util::stream::FuturesUnordered;
+use futures_util::{FutureExt, StreamExt};
 
 /// Runs up to `limit` futures concurrently and passes each index and result to `on_result` in completion order.
 /// Stops if `on_result` returns false.
@@ -9,12 +10,18 @@ pub(crate) async fn for_each_concurrent<F: Future>(
     futures: impl Iterator<Item = F>,
     mut on_result: impl FnMut(usize, F::Output) -> bool,
 ) {
-    let numbered = futures.enumerate().map(|(index, future)| future.map(move |output| (index, output)));
-    // With a limit of zero, even an empty stream would never end.
-    let mut results = stream::iter(numbered).buffer_unordered(limit.max(1));
-    while let Some((index, output)) = results.next().await
-        && on_result(index, output)
-    {}
+    // This is `buffer_unordered`, which the compiler cannot prove to be `Send` when an iterator's closure borrows its argument.
+    let mut futures = futures.enumerate();
+    let mut running = FuturesUnordered::new();
+    loop {
+        for (index, future) in futures.by_ref().take(limit - running.len()) {
+            running.push(future.map(move |output| (index, output)));
+        }
+        let Some((index, output)) = running.next().await else { return };
+        if !on_result(index, output) {
+            return;
+        }
+    }
 }
 
 #[cfg(test)]
