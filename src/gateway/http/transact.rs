@@ -107,8 +107,8 @@ fn parse_steps(body: &[u8]) -> Result<Vec<Vec<KeyStep>>, Problem> {
 }
 
 impl Operation {
-    /// Decides whether `"json": null` is a value. It is absent beside another change. It is also absent if the client sends null for
-    /// other members too, and the operation has a use without a value: it only tests, or sets the key's expiry.
+    /// Decides whether `"json": null` is a value. It is absent beside another change. It is also absent if the client sends null
+    /// for other members too, and the operation has a use without a value: it only tests, or sets the key's expiry.
     fn parse(object: &[u8]) -> Result<Operation, Problem> {
         let mut operation: Operation = parse_object(object)?;
         if operation.json.as_deref().is_some_and(is_null) {
