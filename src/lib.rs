@@ -79,6 +79,7 @@ mod anti_entropy;
 #[cfg(feature = "server")]
 mod peer;
 
+mod backend;
 mod object;
 
 #[cfg(feature = "server")]

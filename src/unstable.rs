@@ -154,7 +154,7 @@ pub mod peer {
 }
 
 pub mod object {
-    pub use crate::object::{Backend, Collector, Download, ObjectUsage, Publication, Record, Settings, Upload};
+    pub use crate::object::{Collector, Download, ObjectBackend, ObjectUsage, Publication, Record, Settings, Upload};
 }
 
 pub mod backup {
@@ -181,8 +181,8 @@ pub mod ops {
     pub use crate::ops::journal::JournalSettings;
     pub use crate::ops::patch::{Patch, PatchError};
     pub use crate::ops::{
-        Backend, Change, Filter, FilterError, Guard, Lookup, PrefixDelete, Range, Read, RenewalError, Runtime, Scan, ScanError,
-        Swap, Verdict, Write, WriteOptions,
+        Backend, Change, Filter, FilterError, Guard, Lookup, PrefixDelete, Range, Read, RenewalError, Runtime, Scan, Swap, Verdict,
+        Walk, Write, WriteOptions,
     };
 }
 

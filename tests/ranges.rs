@@ -95,6 +95,25 @@ async fn a_page_of_large_values_ends_early_and_loses_none() {
 }
 
 #[tokio::test]
+async fn a_delete_passes_over_a_bucket_without_listing_it() {
+    let (cluster, http) = start("ranges-pass").await;
+    let db = connect(&cluster).await;
+    let objects = Vec::from_iter((1..=9).map(|number| format!("files/a{number}")));
+    for key in objects.iter().map(String::as_str).chain([".buckets/files", "files0"]) {
+        db.put(key, "value").await.unwrap();
+    }
+
+    // In the first case, the end of the bucket lies behind the whole prefix.
+    for (prefix, deleted) in [("files/a", 0), ("files", 1)] {
+        let pages = pages(&http, "DELETE", &format!("/keys?prefix={prefix}&limit=2")).await;
+        let counts = Vec::from_iter(pages.iter().map(|page| json!([page["deleted"], page["skipped"]])));
+        assert_eq!(counts, [json!([0, 2]), json!([deleted, 0])], "{prefix}");
+        assert!(pages[0]["cursor"].is_string());
+    }
+    assert_eq!(run(&cluster, "scan files", 0).await.0, objects.join("\n"));
+}
+
+#[tokio::test]
 async fn a_delete_of_many_keys_spares_buckets_and_other_databases() {
     let (cluster, http) = start("ranges-delete").await;
     let db = connect(&cluster).await;
@@ -108,7 +127,7 @@ async fn a_delete_of_many_keys_spares_buckets_and_other_databases() {
     run(&cluster, "put acme/1 value --db 1", 0).await;
 
     fill().await;
-    assert_contains(&run(&cluster, "del --prefix acme", 2).await.1, &["This deletes 3 keys", "not 1 key of S3", "--yes"]);
+    assert_contains(&run(&cluster, "del --prefix acme", 2).await.1, &["This deletes 3 keys", "not those of S3", "--yes"]);
     assert_contains(&run(&cluster, "del acme*", 2).await.1, &["--prefix"]);
     assert_eq!(run(&cluster, "del --prefix acme --yes --json", 0).await.0, r#"{"deleted":3,"prefix":"acme","skipped":1}"#);
     assert_only_kept().await;

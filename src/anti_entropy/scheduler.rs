@@ -2,6 +2,7 @@
 //! immediately.
 
 use super::PullMetrics;
+use crate::base::backoff::Backoff;
 use crate::limits::{EXCHANGE_BURST_MS, EXCHANGE_ROUND_MS, PULL_BACKOFF_MS};
 use crate::ring::{MemberId, PartitionId};
 use std::collections::{BTreeMap, BTreeSet};
@@ -278,8 +279,7 @@ impl PullScheduler {
                 state.in_sync = false;
                 state.started_ticket = state.finished;
                 state.failures += 1;
-                let backoff = PULL_BACKOFF_MS << state.failures.min(16);
-                state.retry_ms = now_ms + backoff.min(EXCHANGE_ROUND_MS);
+                state.retry_ms = now_ms + Backoff::from_millis(PULL_BACKOFF_MS, EXCHANGE_ROUND_MS).pause_ms(state.failures);
             }
         }
         state.started_ticket

@@ -2,6 +2,7 @@
 
 #![forbid(clippy::disallowed_methods, clippy::disallowed_types)]
 
+pub(crate) mod backoff;
 pub(crate) mod btree;
 pub(crate) mod concurrent;
 #[cfg(feature = "server")]

@@ -6,8 +6,7 @@ use super::{Exit, output};
 use crate::client::Client;
 use crate::gateway::text::plural;
 use crate::message::{DatabaseId, Failure};
-use crate::ops::{DeletedPage, PrefixDelete, Retry};
-use crate::system::SystemRuntime;
+use crate::ops::{PrefixDelete, Retry, Scan, Walk};
 use serde_json::json;
 use std::cell::Cell;
 use std::time::{Duration, Instant};
@@ -34,7 +33,7 @@ enum Pass {
 #[derive(Default)]
 struct Total {
     keys: usize,
-    /// The keys of S3 buckets.
+    /// The keys of S3 buckets that were listed.
     skipped: usize,
     /// True if a page was repeated, whose first attempt may have deleted further keys.
     is_lower_bound: bool,
@@ -64,39 +63,33 @@ impl Deletion<'_> {
     }
 
     async fn walk(&self, pass: Pass, total: &mut Total) -> Result<(), Failure> {
-        let mut first = PrefixDelete::of(self.database, self.prefix.as_bytes())?;
-        first.scan.deadline_ms = self.deadline_ms;
-        let mut rest = Some(first);
-        let mut patience = Duration::ZERO;
+        let first = PrefixDelete::of(self.database, self.prefix.as_bytes())?.scan;
+        let mut walk = Walk::of(Scan { deadline_ms: self.deadline_ms, ..first });
         let mut reported_at = Instant::now();
 
-        while let Some(position) = rest {
-            let attempts = Cell::new(0);
-            let attempt = || {
-                attempts.update(|count| count + 1);
-                self.page(pass, &position)
+        let attempts = &Cell::new(0);
+        let attempt = |scan| async move {
+            attempts.update(|count| count + 1);
+            let page = match pass {
+                Pass::Count => PrefixDelete { scan }.preview(self.client).await?.1,
+                Pass::Delete => PrefixDelete { scan }.page(self.client).await?,
             };
-            let page = Retry::for_up_to(patience).run(&SystemRuntime, attempt).await?;
-            total.is_lower_bound |= pass == Pass::Delete && attempts.get() > 1;
-            patience = PATIENCE;
-            total.keys += page.deleted;
-            total.skipped += page.skipped;
-            rest = page.next;
+            Ok(((page.deleted, page.skipped), page.next))
+        };
 
-            if rest.is_some() && reported_at.elapsed() >= PROGRESS_INTERVAL {
+        while let Some((deleted, skipped)) = walk.step(self.client, attempt).await? {
+            walk.retry = Retry::for_up_to(PATIENCE);
+            total.is_lower_bound |= attempts.take() > 1 && pass == Pass::Delete;
+            total.keys += deleted;
+            total.skipped += skipped;
+
+            if walk.rest.is_some() && reported_at.elapsed() >= PROGRESS_INTERVAL {
                 reported_at = Instant::now();
                 let verb = if pass == Pass::Count { "counted" } else { "deleted" };
                 output::eprint_line(format!("{verb} {} so far", plural(total.keys, "key")));
             }
         }
         Ok(())
-    }
-
-    async fn page(&self, pass: Pass, position: &PrefixDelete) -> Result<DeletedPage, Failure> {
-        match pass {
-            Pass::Count => Ok(position.preview(self.client).await?.1),
-            Pass::Delete => position.page(self.client).await,
-        }
     }
 
     fn report(&self, total: &Total) -> Result<(), Exit> {
@@ -117,7 +110,7 @@ impl Deletion<'_> {
             text += &format!(" in database {}", self.database);
         }
         if total.skipped > 0 {
-            text += &format!(", but not {} of S3 buckets", plural(total.skipped, "key"));
+            text += ", but not those of S3 buckets";
         }
         text
     }

@@ -5,6 +5,7 @@ mod fetch;
 mod line;
 mod loss;
 
+use super::backup::summary::progress;
 use super::key_filter::{KeyFilter, KeyFilterFlags};
 use super::layout::{nonzero, plural};
 use super::output_file::{OutputFile, STDOUT};
@@ -18,15 +19,18 @@ use super::{Exit, GlobalArgs, libraries, output};
 use crate::client::Client;
 use crate::gateway::json::KeyJson;
 use crate::message::browse::KeySearch;
-use crate::message::{DatabaseId, Quorum};
+use crate::message::{DatabaseId, Failure, Quorum};
+use crate::ops::Retry;
 use bytes::Bytes;
-use fetch::{Exported, Fetcher, Scan};
-use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
+use fetch::{Exported, Fetcher};
+use futures_util::TryStreamExt;
+use indicatif::ProgressBar;
 use loss::Loss;
 use serde_json::{Value as Json, json};
 use std::collections::BTreeMap;
 use std::io::{self, IsTerminal};
 use std::path::{Path, PathBuf};
+use std::pin::pin;
 use std::time::{Duration, Instant};
 
 /// The flags of `henge export`.
@@ -95,8 +99,10 @@ struct Sink<'a> {
 }
 
 /// Why an export has ended early.
+#[derive(Debug, thiserror::Error)]
+#[error(transparent)]
 enum Stop {
-    Cluster(Exit),
+    Cluster(#[from] Failure),
     Output(io::Error),
 }
 
@@ -122,25 +128,25 @@ pub async fn run(args: Args, global: &GlobalArgs) -> Result<(), Exit> {
         Err(error) => return check_written(path, Err(error)),
     };
 
-    let patience = Duration::from_secs(args.patience.into());
+    let retry = Retry::for_up_to(Duration::from_secs(args.patience.into()));
     let filter = args.filter.parse()?;
     let is_of_everything = filter == KeyFilter::AllDatabases && !args.sharded;
     let client = global.connect().await?;
 
     let started = Instant::now();
     let mut summary = Summary::default();
-    let progress = if is_stdout && io::stdout().is_terminal() { ProgressBar::hidden() } else { progress_bar() };
+    let progress = if is_stdout && io::stdout().is_terminal() { ProgressBar::hidden() } else { progress(None) };
     let sink = Sink { file, block: Vec::new(), summary: &mut summary, progress: &progress };
-    let fetcher = Fetcher { filter, client, r: args.r, patience, format, inspects: !args.no_inspect };
+    let fetcher = Fetcher { filter, client, r: args.r, retry, format, inspects: !args.no_inspect };
     let written = copy(fetcher, &args, sink).await;
     progress.finish_and_clear();
 
     match written {
         Ok(()) => {}
         Err(Stop::Output(error)) => return check_written(path, Err(error)),
-        Err(Stop::Cluster(exit)) => {
+        Err(Stop::Cluster(failure)) => {
             let outcome = if is_stdout { "the output is incomplete".into() } else { format!("{} is unchanged", path.display()) };
-            return Err(Exit::new(exit.code, format!("{}; {outcome}", exit.message.unwrap_or_default())));
+            return Err(Failure { message: format!("{failure}; {outcome}"), ..failure }.into());
         }
     }
 
@@ -166,15 +172,14 @@ pub async fn run(args: Args, global: &GlobalArgs) -> Result<(), Exit> {
 async fn copy(fetcher: Fetcher, args: &Args, mut sink: Sink<'_>) -> Result<(), Stop> {
     let patience = Patience::new(args.patience, sink.progress);
     let source = SerialSource { client: &fetcher.client, filter: &fetcher.filter, patience: &patience };
-    let used = source.databases(args.r).await.map_err(|failure| Stop::Cluster(failure.into()))?;
+    let used = source.databases(args.r).await?;
 
     if args.serial {
         if let Some(failure) = used.denial {
-            return Err(Stop::Cluster(failure.into()));
+            return Err(failure.into());
         }
         if fetcher.filter == KeyFilter::AllDatabases {
-            let sources = libraries::read_sources(&fetcher.client, &patience, args.r).await;
-            for source in sources.map_err(|failure| Stop::Cluster(failure.into()))? {
+            for source in libraries::read_sources(&fetcher.client, &patience, args.r).await? {
                 sink.write(&commands::of_library(source))?;
             }
         }
@@ -199,9 +204,9 @@ async fn may_have_keys(client: &Client, database: DatabaseId) -> bool {
 async fn copy_keys(fetcher: Fetcher, sink: &mut Sink<'_>) -> Result<(), Stop> {
     let needs_select = fetcher.format == Format::Resp;
     let mut selected = None;
-    let mut scan = Scan::start(fetcher);
+    let mut keys = pin!(fetcher.all());
 
-    while let Some(exported) = scan.next().await.map_err(Stop::Cluster)? {
+    while let Some(exported) = keys.try_next().await? {
         let database = DatabaseId::of(&exported.key);
         if needs_select && selected.replace(database) != Some(database) {
             sink.write(&commands::select(database))?;
@@ -214,7 +219,7 @@ async fn copy_keys(fetcher: Fetcher, sink: &mut Sink<'_>) -> Result<(), Stop> {
 
 async fn copy_serial(source: &SerialSource<'_>, databases: &[DatabaseId], sink: &mut Sink<'_>) -> Result<(), Stop> {
     for database in databases {
-        let dataset = source.read(*database).await.map_err(|failure| Stop::Cluster(failure.into()))?;
+        let dataset = source.read(*database).await?;
         sink.write(&commands::select(*database))?;
 
         for (name, item) in dataset.keys().iter() {
@@ -233,18 +238,10 @@ impl Sink<'_> {
         if self.block.len() >= BLOCK_BYTES {
             self.file.write(&self.block).map_err(Stop::Output)?;
             self.block.clear();
-            self.progress.set_position(self.summary.keys);
-            self.progress.set_message(output::bytes_text(self.summary.bytes));
+            self.progress.set_message(format!("{}, {}", plural(self.summary.keys, "key"), output::bytes_text(self.summary.bytes)));
         }
         Ok(())
     }
-}
-
-fn progress_bar() -> ProgressBar {
-    let style = ProgressStyle::with_template("{spinner} {pos} keys  {msg}  {elapsed} elapsed").expect("the template is valid");
-    let bar = ProgressBar::no_length().with_style(style).with_finish(ProgressFinish::AndClear);
-    bar.enable_steady_tick(Duration::from_millis(200));
-    bar
 }
 
 impl Summary {

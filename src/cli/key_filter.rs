@@ -2,8 +2,8 @@
 
 use super::{Exit, output};
 use crate::limits::KEY_BYTES_MAX;
-use crate::message::{DatabaseId, key_name, prefix_covers};
-use crate::ops::{Page, Scan};
+use crate::message::{DatabaseId, Quorum, key_name, prefix_covers};
+use crate::ops::Scan;
 use crate::serial::Dataset;
 use bytes::Bytes;
 use std::collections::BTreeSet;
@@ -61,7 +61,7 @@ impl KeyFilterFlags {
 impl KeyFilter {
     pub(super) const DEFAULT_DATABASE: KeyFilter = KeyFilter::Prefix(Bytes::new());
 
-    /// The bytes with which all of its keys start, and the prefix of its first scan.
+    /// The bytes with which all of its keys start.
     pub(super) fn prefix(&self) -> Bytes {
         match self {
             KeyFilter::AllDatabases => Bytes::new(),
@@ -94,11 +94,8 @@ impl KeyFilter {
         dataset.extract(key_name(&self.prefix()))
     }
 
-    /// Lets the last page of a database lead to the next one, if that is included.
-    pub(super) fn continue_scan(&self, scan: &Scan, page: Page) -> Page {
-        match self {
-            KeyFilter::AllDatabases => page.or_next_database(scan),
-            KeyFilter::Prefix(_) => page,
-        }
+    /// A scan of its keys, outside the serial databases.
+    pub(super) fn scan(&self, r: Quorum) -> Scan {
+        Scan { r, spans_databases: *self == KeyFilter::AllDatabases, ..Scan::of(self.prefix()) }
     }
 }

@@ -45,6 +45,7 @@ mod patience;
 mod private_file;
 mod put;
 mod query;
+mod read_ahead;
 mod receipt;
 pub(crate) mod redis_reply;
 mod reexec;

@@ -1,6 +1,7 @@
 //! The retries of long-running commands, with warnings while a failure lasts.
 
 use super::output;
+use crate::backend::Observer;
 use crate::message::Failure;
 use crate::ops::Retry;
 use crate::system::SystemRuntime;
@@ -14,58 +15,38 @@ const WARNING_INTERVAL: Duration = Duration::from_secs(5);
 
 /// How long each of a command's requests may keep failing.
 #[derive(Clone)]
-pub(super) struct Patience {
-    limit: Duration,
-    progress: ProgressBar,
-    last_warning: Arc<Mutex<Instant>>,
-}
+pub(super) struct Patience(Retry);
 
-/// The retries of one request.
-pub(super) struct Backoff<'a> {
-    patience: &'a Patience,
-    retry: Retry,
+#[derive(Debug)]
+struct Warnings {
+    progress: ProgressBar,
+    last: Mutex<Instant>,
 }
 
 impl Patience {
     /// Warnings are printed above `progress`.
     pub(super) fn new(seconds: u32, progress: &ProgressBar) -> Patience {
-        let last_warning = Arc::new(Mutex::new(Instant::now()));
-        Patience { limit: Duration::from_secs(seconds.into()), progress: progress.clone(), last_warning }
+        let warnings = Warnings { progress: progress.clone(), last: Mutex::new(Instant::now()) };
+        Patience(Retry::for_up_to(Duration::from_secs(seconds.into())).observed_by(Arc::new(warnings)))
     }
 
-    pub(super) fn backoff(&self) -> Backoff<'_> {
-        Backoff { patience: self, retry: Retry::for_up_to(self.limit) }
+    /// The retries of one request.
+    pub(super) fn retries(&self) -> Retry {
+        self.0.clone()
     }
 
-    /// Repeats an idempotent request until it succeeds, or [`Backoff::after`] fails.
-    pub(super) async fn retry<T, E: Into<Failure>, F: Future<Output = Result<T, E>>>(
-        &self,
-        request: impl Fn() -> F,
-    ) -> Result<T, Failure> {
-        let mut backoff = self.backoff();
-        loop {
-            match request().await.map_err(E::into) {
-                Err(failure) => backoff.after(failure).await?,
-                success => return success,
-            }
-        }
-    }
-
-    fn warn(&self, failure: &Failure) {
-        let mut last_warning = self.last_warning.lock().unwrap_or_else(PoisonError::into_inner);
-        if last_warning.elapsed() >= WARNING_INTERVAL {
-            *last_warning = Instant::now();
-            self.progress.suspend(|| output::eprint_line(format!("henge: still retrying: {failure}")));
-        }
+    /// Repeats an idempotent request until it succeeds, or [`Retry::after`] fails.
+    pub(super) async fn retry<T, F: Future<Output = Result<T, Failure>>>(&self, request: impl Fn() -> F) -> Result<T, Failure> {
+        self.retries().run(&SystemRuntime, request).await
     }
 }
 
-impl Backoff<'_> {
-    /// Pauses before the next attempt. Returns the failure if it is permanent, or has lasted too long.
-    pub(super) async fn after(&mut self, failure: Failure) -> Result<(), Failure> {
-        if self.retry.after(&SystemRuntime, failure.clone()).await? >= WARNING_INTERVAL {
-            self.patience.warn(&failure);
+impl Observer for Warnings {
+    fn on_retry(&self, failure: &Failure, failing: Duration) {
+        let mut last = self.last.lock().unwrap_or_else(PoisonError::into_inner);
+        if failing >= WARNING_INTERVAL && last.elapsed() >= WARNING_INTERVAL {
+            *last = Instant::now();
+            self.progress.suspend(|| output::eprint_line(format!("henge: still retrying: {failure}")));
         }
-        Ok(())
     }
 }

@@ -7,9 +7,8 @@ use super::{Exit, GlobalArgs, output};
 use crate::client::Client;
 use crate::limits::SCAN_PAGE_KEYS_MAX;
 use crate::message::folders::Direction;
-use crate::message::{Failure, Found, Manifest, Value, key_name};
-use crate::ops::{Entries, Filter, Page, Range, Read, Retry, Scan};
-use crate::system::SystemRuntime;
+use crate::message::{Found, Manifest, Value, key_name};
+use crate::ops::{Filter, Range, Read, Retry, Scan, Walk};
 use crate::vclock::SignedContext;
 use crate::wire::escaped;
 use bytes::Bytes;
@@ -73,19 +72,28 @@ pub(super) async fn run_with_client(args: Args, client: &Client, json: bool) -> 
 
     let range = range_of(&args, json)?;
     let mut remaining = limit;
-    let mut rest = Some(range.scan.clone());
-    let mut patience = Duration::ZERO;
+    let mut walk = Walk::of(range.scan.clone());
 
     while remaining > 0
-        && let Some(scan) = rest
+        && let Some(scan) = &mut walk.rest
     {
-        let page_keys = remaining.min(SCAN_PAGE_KEYS_MAX as u64) as u32;
-        let range = Range { scan: Scan { page_keys, ..scan }, ..range.clone() };
-        let lines = Retry::for_up_to(patience).run(&SystemRuntime, || fetch_lines(&range, &args, client, json)).await?;
-        patience = PATIENCE;
-        remaining = remaining.saturating_sub(lines.count as u64);
-        output::print(&lines.text)?;
-        rest = lines.next;
+        scan.page_keys = remaining.min(SCAN_PAGE_KEYS_MAX as u64) as u32;
+        let mut text = Vec::new();
+        let count = if !args.values && args.conditions.is_empty() {
+            let keys = walk.keys(client).await?.unwrap_or_default();
+            keys.iter().for_each(|key| show_key(key, &mut text, json));
+            keys.len()
+        } else {
+            let entries = walk.entries(client, &range).await?.unwrap_or_default();
+            for (key, found) in &entries {
+                if args.values { show_value(key_name(key), found, &mut text, json) } else { show_key(key, &mut text, json) }
+            }
+            entries.len()
+        };
+
+        walk.retry = Retry::for_up_to(PATIENCE);
+        remaining = remaining.saturating_sub(count as u64);
+        output::print(&text)?;
     }
 
     let is_narrowed = !args.after.is_empty() || args.before.is_some() || !args.conditions.is_empty();
@@ -115,28 +123,6 @@ fn range_of(args: &Args, json: bool) -> Result<Range, Exit> {
     // Only JSON lines show a context.
     let read = Read { wants_context: json && args.values, ..read };
     Ok(Range { filter, read, ..Range::of(scan) })
-}
-
-/// The output for one page.
-struct Lines {
-    text: Vec<u8>,
-    count: usize,
-    next: Option<Scan>,
-}
-
-async fn fetch_lines(range: &Range, args: &Args, client: &Client, json: bool) -> Result<Lines, Failure> {
-    let mut text = Vec::new();
-    if !args.values && args.conditions.is_empty() {
-        let Page { keys, next } = range.scan.page(client).await?;
-        keys.iter().for_each(|key| show_key(key, &mut text, json));
-        return Ok(Lines { text, count: keys.len(), next });
-    }
-
-    let Entries { entries, next, .. } = range.page(client).await?;
-    for (key, found) in &entries {
-        if args.values { show_value(key_name(key), found, &mut text, json) } else { show_key(key, &mut text, json) }
-    }
-    Ok(Lines { text, count: entries.len(), next })
 }
 
 fn show_key(key: &[u8], out: &mut Vec<u8>, json: bool) {

@@ -9,6 +9,7 @@ use crate::membership::{AdminReply, AdminRequest};
 use crate::message::{DatabaseId, Failure, Quorum, RestoreMode, Restored};
 use crate::ops::journal::{CatchUpError, Journal};
 use crate::serial::{Dataset, FormatError, Replay};
+use crate::system::SystemRuntime;
 use bytes::Bytes;
 use futures_util::future::join_all;
 use std::collections::BTreeMap;
@@ -119,9 +120,9 @@ impl<'a> SerialTarget<'a> {
     }
 
     pub async fn reset_if_damaged(&mut self) -> Result<(), Failure> {
-        let mut backoff = self.patience.backoff();
+        let mut retry = self.patience.retries();
         while let Err(failure) = self.journal.reset_if_damaged(&mut self.copy).await {
-            backoff.after(failure).await?;
+            retry.after(&SystemRuntime, failure).await?;
         }
         Ok(())
     }
@@ -134,19 +135,19 @@ impl<'a> SerialTarget<'a> {
         clock: RemoteClock,
         mut report: impl FnMut(&Bytes, Restored),
     ) -> Result<(), Failure> {
-        let mut backoff = self.patience.backoff();
+        let mut retry = self.patience.retries();
         let mut done = 0;
 
         while done < source.keys().len() {
             match self.journal.restore(&mut self.copy, source, done, mode, clock.earliest_ms()).await {
                 Ok(results) => {
-                    backoff = self.patience.backoff();
+                    retry = self.patience.retries();
                     for ((name, _), result) in source.keys().range(done..done + results.len()).zip(results) {
                         report(&name, result);
                         done += 1;
                     }
                 }
-                Err(failure) => backoff.after(failure).await?,
+                Err(failure) => retry.after(&SystemRuntime, failure).await?,
             }
         }
         Ok(())

@@ -2,6 +2,7 @@
 
 use super::channel::Channel;
 use super::{ClientError, Connector};
+use crate::base::backoff::REDIAL;
 use crate::hedging::Latency;
 use crate::limits;
 use crate::message::{Failure, FailureReason};
@@ -73,8 +74,7 @@ impl State {
 struct DialFailure {
     when: Instant,
     error: ClientError,
-    /// Backoff before the next dial; doubles with each failure.
-    backoff: Duration,
+    earlier_failures: u32,
 }
 
 impl Endpoint {
@@ -115,10 +115,8 @@ impl Endpoint {
                 Ok(channel)
             }
             Err(error) => {
-                let max_backoff = Duration::from_millis(limits::REDIAL_MS_MAX);
-                let backoff =
-                    state.failed.as_ref().map_or(Duration::from_millis(limits::REDIAL_MS_MIN), |failed| failed.backoff * 2);
-                let failed = DialFailure { when: Instant::now(), error: error.clone(), backoff: backoff.min(max_backoff) };
+                let earlier_failures = state.failed.as_ref().map_or(0, |failed| failed.earlier_failures.saturating_add(1));
+                let failed = DialFailure { when: Instant::now(), error: error.clone(), earlier_failures };
                 *state = State {
                     failed: Some(failed),
                     last_probe: state.last_probe,
@@ -136,7 +134,7 @@ impl Endpoint {
         if let Some(channel) = &state.channel {
             return Some(Ok(channel.clone()));
         }
-        let failed = state.failed.as_ref().filter(|failed| failed.when.elapsed() < failed.backoff)?;
+        let failed = state.failed.as_ref().filter(|failed| failed.when.elapsed() < REDIAL.pause(failed.earlier_failures))?;
         Some(Err(failed.error.clone()))
     }
 
@@ -206,7 +204,7 @@ impl Endpoint {
     pub(super) fn claim_probe(&self) -> bool {
         let mut state = self.lock();
         let probe_interval = Duration::from_millis(limits::SLOW_PROBE_INTERVAL_MS);
-        let backoff = state.failed.as_ref().map_or(probe_interval, |failed| failed.backoff);
+        let backoff = state.failed.as_ref().map_or(probe_interval, |failed| REDIAL.pause(failed.earlier_failures));
         let is_due = state.is_avoided() && state.last_probe.is_none_or(|last_probe| last_probe.elapsed() >= backoff);
         if is_due {
             state.last_probe = Some(Instant::now());

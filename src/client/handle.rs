@@ -7,8 +7,8 @@ use super::request::{failed, is_write, key, resolve_deadline, retry_mut, set_fir
 use super::ring::RingCache;
 use super::routing::{Routed, Target, append_reason};
 use super::{ClientError, Connector, Options, Read};
+use crate::base::backoff::REDIAL;
 use crate::hedging::Budget;
-use crate::limits;
 use crate::message::{
     Attempt, Description, Expiry, Failure, FailureKind, Form, Get, List, Listed, PatchBody, Put, Receipt, Remove, Reply, Request,
     Retry, RingTable, Status, TTL_ABSOLUTE, TTL_NEVER, Update,
@@ -328,9 +328,8 @@ impl Client {
     async fn retry_at(&self, endpoint: &Endpoint, mut request: Request, first: Attempt, deadline: Instant) -> Reply {
         set_first_attempt(&mut request, first);
         let mut reconnect_deadline = deadline.min(Instant::now() + RECONNECT_TIMEOUT);
-        let mut backoff_ms = limits::REDIAL_MS_MIN;
 
-        loop {
+        for pause in (0..).map(|pauses| REDIAL.pause(pauses)) {
             if let Ok(channel) = endpoint.channel(self.connector()).await {
                 if channel.attempt().member != first.member {
                     return failed(FailureKind::Unknown, unknown_outcome(endpoint.address(), &CallError::Lost));
@@ -348,11 +347,10 @@ impl Client {
                 }
             }
 
-            if Instant::now() + Duration::from_millis(backoff_ms) >= reconnect_deadline {
+            if Instant::now() + pause >= reconnect_deadline {
                 break;
             }
-            sleep(Duration::from_millis(backoff_ms)).await;
-            backoff_ms = (backoff_ms * 2).min(limits::REDIAL_MS_MAX);
+            sleep(pause).await;
         }
 
         failed(FailureKind::Unknown, unknown_outcome(endpoint.address(), &CallError::Lost))

@@ -178,7 +178,7 @@ impl Client {
                     ring_refreshed = true;
                     next_index = 0;
                 }
-                kind if may_be_local(kind) && Instant::now() < deadline => {
+                kind if kind.may_be_local() && Instant::now() < deadline => {
                     if kind == FailureKind::Unavailable
                         && reroutes < REROUTES_MAX
                         && Box::pin(self.has_ring_changed(view.as_deref(), endpoint, deadline)).await
@@ -239,12 +239,6 @@ impl Client {
             distance: *view.distances.get(member)?,
         })
     }
-}
-
-/// Whether a request that fails this way had no effect and may succeed at another peer. This one may be leaving, stopping or
-/// partitioned, or have a failing disk or less memory than the others.
-fn may_be_local(kind: FailureKind) -> bool {
-    matches!(kind, FailureKind::Unavailable | FailureKind::Storage | FailureKind::OutOfMemory)
 }
 
 /// The `index`-th member to try: the owners in order, then the others by distance. Equals take turns, by `rotation`.

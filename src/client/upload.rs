@@ -47,7 +47,7 @@ pub(crate) struct Resends {
 impl Resends {
     /// An upload that no peer has ever accepted is not repeated.
     pub(crate) fn new() -> Resends {
-        Resends { interruptions: 0, retry: Retry::for_up_to(Duration::ZERO) }
+        Resends { interruptions: 0, retry: Retry::default() }
     }
 
     /// Pauses before the next attempt. Returns the error if that would be unsafe or futile.
@@ -62,7 +62,7 @@ impl Resends {
             error => return Err(error),
         };
 
-        self.retry.after(&SystemRuntime, failure).await.map(drop).map_err(UploadError::Request)
+        self.retry.after(&SystemRuntime, failure).await.map_err(UploadError::Request)
     }
 }
 

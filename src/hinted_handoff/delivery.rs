@@ -3,6 +3,7 @@
 //! The window grows by one with each ack. A rejection or timeout halves it and starts a backoff (additive increase, multiplicative
 //! decrease). A failed hint does not block later ones; it is retried in the next round.
 
+use crate::base::backoff::Backoff;
 use crate::broken::mutant;
 use crate::limits::{HINT_BACKOFF_MS_MAX, HINT_BACKOFF_MS_MIN, HINT_BYTES_IN_FLIGHT_MAX, HINT_TIMEOUT_MS, HINTS_IN_FLIGHT_MAX};
 use crate::message::{Lsn, OperationId};
@@ -34,6 +35,8 @@ pub struct Delivery {
     sent_ms: u64,
 }
 
+const BACKOFF: Backoff = Backoff::from_millis(HINT_BACKOFF_MS_MIN, HINT_BACKOFF_MS_MAX);
+
 /// The delivery state of one hint target.
 #[derive(Debug)]
 struct Target {
@@ -45,8 +48,8 @@ struct Target {
     bytes_in_flight: u64,
     /// The end of the current backoff (monotonic milliseconds).
     backoff_until_ms: u64,
-    /// The duration of the next backoff.
-    backoff_ms: u64,
+    /// The backoffs since the last ack.
+    backoffs: u32,
     /// True if a wake-up is needed when the backoff ends.
     needs_wake: bool,
 }
@@ -64,7 +67,7 @@ impl Handoff {
             in_flight: 0,
             bytes_in_flight: 0,
             backoff_until_ms: 0,
-            backoff_ms: HINT_BACKOFF_MS_MIN,
+            backoffs: 0,
             needs_wake: false,
         });
 
@@ -87,7 +90,7 @@ impl Handoff {
         if let Some(target) = self.targets.get_mut(&member)
             && target.in_flight == 0
         {
-            target.backoff_until_ms = target.backoff_until_ms.max(now_ms + target.backoff_ms);
+            target.backoff_until_ms = target.backoff_until_ms.max(now_ms + BACKOFF.pause_ms(target.backoffs));
             target.needs_wake = true;
             mutant!(PaysOnce, return);
             target.cursor = Lsn(0);
@@ -116,7 +119,7 @@ impl Handoff {
         let target = self.targets.get_mut(&delivery.member)?;
 
         target.window = (target.window + 1).min(target.window_max);
-        target.backoff_ms = HINT_BACKOFF_MS_MIN;
+        target.backoffs = 0;
         *self.delivered.entry(delivery.member).or_default() += 1;
         Some(delivery)
     }
@@ -200,8 +203,8 @@ impl Target {
     fn back_off(&mut self, now_ms: u64) {
         if now_ms >= self.backoff_until_ms {
             self.window = (self.window / 2).max(1);
-            self.backoff_until_ms = now_ms + self.backoff_ms;
-            self.backoff_ms = (self.backoff_ms * 2).min(HINT_BACKOFF_MS_MAX);
+            self.backoff_until_ms = now_ms + BACKOFF.pause_ms(self.backoffs);
+            self.backoffs += 1;
             self.needs_wake = true;
         }
     }

@@ -45,6 +45,14 @@ pub enum FailureKind {
     OutOfMemory = 10,
 }
 
+impl FailureKind {
+    /// True if the request had no effect and may succeed at another peer. This one may be leaving, stopping or partitioned, or have
+    /// a failing disk or less memory than the others.
+    pub(crate) fn may_be_local(self) -> bool {
+        matches!(self, FailureKind::Unavailable | FailureKind::Storage | FailureKind::OutOfMemory)
+    }
+}
+
 impl From<FailureKind> for u8 {
     fn from(kind: FailureKind) -> u8 {
         kind as u8
@@ -91,10 +99,10 @@ impl Failure {
         Failure::new(FailureKind::Unavailable, "the replica lacks the values of a deadline").because(FailureReason::LacksValues)
     }
 
-    /// A failure, with a retry delay if its kind is transient.
+    /// A failure, with a retry delay if its kind is `Unavailable`, `Overloaded` or `Storage`.
     pub fn new(kind: FailureKind, message: impl Into<String>) -> Failure {
-        let is_transient = matches!(kind, FailureKind::Unavailable | FailureKind::Overloaded | FailureKind::Storage);
-        let retry_after_ms = if is_transient { RETRY_AFTER_MS } else { 0 };
+        let suggests_delay = matches!(kind, FailureKind::Unavailable | FailureKind::Overloaded | FailureKind::Storage);
+        let retry_after_ms = if suggests_delay { RETRY_AFTER_MS } else { 0 };
         Failure { kind, message: message.into(), retry_after_ms, reason: None }
     }
 

@@ -10,13 +10,12 @@
 //! | 1 | The next free chunk index. Each attempt at a part reserves its own chunks, so that they stay immutable |
 //! | 2 to 11 | A document with a field for each of up to 1,000 parts |
 
-use super::Backend;
-use super::backend::striping_for;
+use super::ObjectBackend;
+use super::backend::{retries, striping_for, unpublished};
 use super::record::Record;
-use super::retry::Retry;
 use super::writer::ChunkWriter;
 use crate::base::msgpack;
-use crate::broken::mutant;
+use crate::broken::{mutant, unless_mutant};
 use crate::limits::OBJECT_PARTS_MAX;
 use crate::message::operation::{Edit, Operation};
 use crate::message::{
@@ -48,14 +47,13 @@ pub(crate) struct Table<T> {
     pub parts: BTreeMap<u16, (Extent, T)>,
 }
 
-impl<B: Backend> Assembly<B> {
+impl<B: ObjectBackend> Assembly<B> {
     /// Starts an upload to `key`. The backend is privileged, so the caller must have checked the key and the user's rights.
     pub async fn begin(backend: B, key: Bytes, attributes: &[u8]) -> Result<Assembly<B>, Failure> {
         let settings = backend.settings();
-        let mut retry = Retry::default();
         let sizes = msgpack::encode(&(settings.chunk_bytes, striping_for(&backend, &key)));
         let header = Typed::new("application/msgpack", &sizes).expect("the type is valid").with_attributes(attributes);
-        loop {
+        let attempt = || async {
             // Each attempt has its own id. A delayed one could otherwise create the record again after it was collected.
             let assembly = Assembly { id: ObjectId::new(&key, backend.random()), backend: backend.clone(), key: key.clone() };
             let record = assembly.record().write(Expiry::After(settings.upload_lifetime_ms));
@@ -63,11 +61,9 @@ impl<B: Backend> Assembly<B> {
                 KeyStep::new(assembly.id.record_key()).then(record),
                 assembly.page(HEADER_PAGE).then(Edit::put(Body::Typed(header.clone()), Expiry::Never)),
             ]);
-            match backend.transact(transaction).await {
-                Ok(_) => return Ok(assembly),
-                Err(failure) => retry.after(&backend, failure).await?,
-            }
-        }
+            backend.transact(transaction).await.map(|_| assembly)
+        };
+        retries(&backend).run(backend.runtime(), attempt).await.map_err(unpublished)
     }
 
     /// The upload with this id, which is found only if it is one to `key`.
@@ -97,10 +93,10 @@ impl<B: Backend> Assembly<B> {
                 continue;
             }
             let end = results[1].number.and_then(|end| u32::try_from(end).ok());
-            let mut first = end.and_then(|end| end.checked_sub(chunks as u32)).ok_or_else(|| {
+            let first = end.and_then(|end| end.checked_sub(chunks as u32)).ok_or_else(|| {
                 Failure::new(FailureKind::TooLarge, "too much data has been sent for this upload; abort it and start another")
             })?;
-            mutant!(PartsShareChunks, first = 0);
+            let first = unless_mutant!(PartsShareChunks, first, 0);
             let attributes = layout.attributes.clone();
             return Ok(Some((ChunkWriter::new(self.backend.clone(), layout, first, length), attributes)));
         }
@@ -160,13 +156,9 @@ impl<B: Backend> Assembly<B> {
     /// Runs steps on the table, which must be safe to repeat, and returns their results.
     async fn run(&self, steps: impl IntoIterator<Item = KeyStep>) -> Result<Option<Vec<KeyResult>>, Failure> {
         let transaction = TransactionRequest::new(std::iter::once(self.expect()).chain(steps));
-        let mut retry = Retry::default();
-        loop {
-            match self.backend.transact(transaction.clone()).await {
-                Ok(mut outcome) => return Ok(outcome.succeeded().then(|| outcome.results.split_off(1))),
-                Err(failure) => retry.after(&self.backend, failure).await?,
-            }
-        }
+        let attempt = || self.backend.transact(transaction.clone());
+        let mut outcome = retries(&self.backend).run(self.backend.runtime(), attempt).await.map_err(unpublished)?;
+        Ok(outcome.succeeded().then(|| outcome.results.split_off(1)))
     }
 
     fn record(&self) -> Record {

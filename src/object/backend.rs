@@ -1,27 +1,25 @@
-//! The interface between the object layer and its driver.
+//! The access to a peer that large objects need, beyond that of other operations.
 
-use crate::limits::{OBJECT_CHUNK_BYTES, OBJECT_LEASE_MS, OBJECT_STRIPE_CHUNKS, OBJECT_WINDOW_CHUNKS, UPLOAD_LIFETIME_MS};
+use crate::backend::{Backend, Retry};
+use crate::limits::{
+    OBJECT_CHUNK_BYTES, OBJECT_LEASE_MS, OBJECT_RETRY_MS, OBJECT_STRIPE_CHUNKS, OBJECT_WINDOW_CHUNKS, UPLOAD_LIFETIME_MS,
+};
 use crate::message::key_group::{KeyGroup, ObjectChanges};
-use crate::message::{Manifest, ObjectId, PlainRead, Quorum, Reply, Request, TransactionRequest, TransactionResult, key_name};
+use crate::message::{Failure, FailureKind, Manifest, ObjectId, PlainRead, Quorum, Reply, Request, key_name};
 use crate::ring::{PartitionId, routing_key};
 use bytes::Bytes;
+use std::time::Duration;
 
-/// Access to the local peer as `Origin::OBJECTS_CLIENT`, which may use internal keys.
+/// A [`Backend`] that calls the local peer as `Origin::OBJECTS_CLIENT`, which may use internal keys.
 ///
 /// Requests and transactions start when they are made, and run even if their future is dropped. Only a read or write of a chunk
 /// may be queued, and is skipped if it is dropped meanwhile. Every future completes, with a failure if the peer stops.
-pub trait Backend: Clone {
+pub trait ObjectBackend: Backend + Clone {
     /// A request in flight.
     type Call: Future<Output = Reply>;
 
-    /// Starts a request.
-    fn call(&self, request: Request) -> Self::Call;
-
-    /// Starts a transaction.
-    fn transact(&self, transaction: TransactionRequest) -> impl Future<Output = TransactionResult>;
-
-    /// True if the client of the running stream has given it up.
-    fn is_abandoned(&self) -> bool;
+    /// Like [`Backend::call`], for a request that a stream keeps in its window.
+    fn start(&self, request: Request) -> Self::Call;
 
     /// See `Peer::partitions_to_collect`.
     fn partitions_to_collect(&self) -> impl Future<Output = Vec<(PartitionId, bool)>>;
@@ -37,12 +35,6 @@ pub trait Backend: Clone {
 
     /// See `Peer::exchange_object_changes`.
     fn exchange_changes(&self, retired: Vec<ObjectId>) -> impl Future<Output = ObjectChanges>;
-
-    /// Waits for this many milliseconds.
-    fn sleep(&self, ms: u64) -> impl Future<Output = ()>;
-
-    /// Monotonic milliseconds.
-    fn now_ms(&self) -> u64;
 
     /// A number that no peer draws twice.
     fn random(&self) -> u128;
@@ -81,9 +73,23 @@ impl Default for Settings {
 
 /// The [striping](Manifest::striping) of a new object. Its first stripe stays with its key, unless that has a hash tag: names such
 /// as `backup/{GUID}/block` would put a whole data set into one partition.
-pub(super) fn striping_for(backend: &impl Backend, key: &[u8]) -> u32 {
+pub(super) fn striping_for(backend: &impl ObjectBackend, key: &[u8]) -> u32 {
     let is_spread = routing_key(key) != key_name(key);
     Manifest::striping(backend.settings().stripe_chunks, is_spread)
+}
+
+/// The retries that carry one step of a stream over the failure of another peer.
+pub(super) fn retries(backend: &impl Backend) -> Retry {
+    Retry::inside_peer(backend, Duration::from_millis(OBJECT_RETRY_MS))
+}
+
+/// The failure of a stream whose step has failed for good. It is not `Unknown`, since only publication changes what users see.
+pub(super) fn unpublished(failure: Failure) -> Failure {
+    if failure.kind != FailureKind::Unknown {
+        return failure;
+    }
+    let message = format!("the upload failed and the key is unchanged (a part of it reported: {failure})");
+    Failure::new(FailureKind::Unavailable, message)
 }
 
 /// A read of a whole key. A retried chunk may have siblings, but they are equal, and so read as one value.

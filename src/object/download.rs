@@ -1,9 +1,8 @@
 //! Reads a range of an object. Chunks are immutable and belong to one upload, so any replica will do, and versions cannot mix.
 
-use super::Backend;
-use super::backend::get;
+use super::ObjectBackend;
+use super::backend::{get, retries, unpublished};
 use super::record::Lease;
-use super::retry::Retry;
 use crate::broken::mutant;
 use crate::message::{Chunk, Failure, FailureKind, Found, Manifest, Quorum, Reply, Value, Verifier};
 use bytes::Bytes;
@@ -11,7 +10,7 @@ use std::collections::VecDeque;
 use std::ops::Range;
 
 /// A download in progress. While it advances, the object's chunks are kept even if its key is overwritten or deleted.
-pub struct Download<B: Backend> {
+pub struct Download<B: ObjectBackend> {
     backend: B,
     manifest: Manifest,
     /// The bytes not yet returned.
@@ -22,7 +21,7 @@ pub struct Download<B: Backend> {
     prefetched: VecDeque<B::Call>,
 }
 
-impl<B: Backend> Download<B> {
+impl<B: ObjectBackend> Download<B> {
     /// Prepares to read a range of bytes, which is cut off at the end of the object.
     pub fn new(backend: B, manifest: Manifest, range: Range<u64>) -> Download<B> {
         let range = range.start..range.end.min(manifest.length);
@@ -43,7 +42,7 @@ impl<B: Backend> Download<B> {
         let Chunk { bytes: Range { start, end }, .. } = self.manifest.chunk_at(self.range.start);
         let next_start = |offset: &u64| Some(self.manifest.chunk_at(*offset).bytes.end).filter(|next| *next < self.range.end);
         for offset in std::iter::successors(Some(start), next_start).take(1 + prefetch).skip(self.prefetched.len()) {
-            self.prefetched.push_back(self.backend.call(get(self.manifest.chunk_key(offset), Quorum::Exactly(1))));
+            self.prefetched.push_back(self.backend.start(get(self.manifest.chunk_key(offset), Quorum::Exactly(1))));
         }
         let chunk = match self.prefetched.pop_front().expect("the range is not empty").await {
             Reply::Found(Found { value: Some(Value::Bytes(chunk)), .. }) => chunk,
@@ -73,11 +72,11 @@ impl<B: Backend> Download<B> {
 
     /// Every chunk was written to a majority, which this read intersects.
     async fn read_from_majority(&mut self, offset: u64) -> Result<Bytes, Failure> {
-        let mut retry = Retry::default();
+        let mut retry = retries(&self.backend);
         loop {
             match self.backend.call(get(self.manifest.chunk_key(offset), Quorum::Default)).await {
                 Reply::Found(Found { value: Some(Value::Bytes(chunk)), .. }) => return Ok(chunk),
-                Reply::Failed(failure) => retry.after(&self.backend, failure).await?,
+                Reply::Failed(failure) => retry.after(self.backend.runtime(), failure).await.map_err(unpublished)?,
                 _ => {
                     let message =
                         format!("the value's data at byte {offset} is gone, probably because it was replaced: read the key again");

@@ -3,8 +3,8 @@
 //! An object is a [manifest](crate::message::Manifest) under the user's key, immutable chunks under internal keys, and a control
 //! [`Record`]. All are ordinary entries, so they are replicated, repaired and moved like any other.
 //!
-//! This module is a client of the local peer. It is `async` but has no I/O, clock or randomness except through a [`Backend`], so
-//! the simulator runs the same code as the server.
+//! This module is a client of the local peer. It is `async` but has no I/O, clock or randomness except through its backend, so the
+//! simulator runs the same code as the server.
 
 #![forbid(clippy::disallowed_methods, clippy::disallowed_types)]
 
@@ -15,12 +15,11 @@ mod backend;
 mod collector;
 mod download;
 mod record;
-mod retry;
 mod upload;
 mod usage;
 pub(crate) mod writer;
 
-pub use backend::{Backend, Settings};
+pub use backend::{ObjectBackend, Settings};
 #[cfg(feature = "server")]
 pub use collector::Collector;
 pub use download::Download;

@@ -9,10 +9,12 @@
 //! chunks of an object without a record are garbage for good. A multipart upload starts in the state `Assembling` instead of `Open`
 //! (`assembly.rs`).
 
-use super::Backend;
+use super::ObjectBackend;
+use crate::backend::Runtime;
 use crate::message::operation::Edit;
 use crate::message::{Body, Condition, Expiry, Found, KeyStep, ObjectId, TransactionRequest, Value};
 use bytes::Bytes;
+use std::time::Duration;
 
 /// A lease is renewed this many times during its term, which leaves room for failed renewals and clock skew.
 pub(crate) const RENEWALS_PER_LEASE: u64 = 6;
@@ -70,19 +72,20 @@ impl Record {
 #[derive(Debug)]
 pub(super) struct Lease {
     id: ObjectId,
-    renewed_ms: u64,
+    renewed_at: Duration,
 }
 
 impl Lease {
-    pub fn new(backend: &impl Backend, id: ObjectId) -> Lease {
-        Lease { id, renewed_ms: backend.now_ms() }
+    pub fn new(backend: &impl ObjectBackend, id: ObjectId) -> Lease {
+        Lease { id, renewed_at: backend.runtime().monotonic() }
     }
 
     /// The transaction that renews the lease, if that is due.
-    pub fn renewal(&mut self, backend: &impl Backend) -> Option<TransactionRequest> {
+    pub fn renewal(&mut self, backend: &impl ObjectBackend) -> Option<TransactionRequest> {
         let lease_ms = backend.settings().lease_ms;
-        (backend.now_ms() >= self.renewed_ms + lease_ms / RENEWALS_PER_LEASE).then(|| {
-            self.renewed_ms = backend.now_ms();
+        let now = backend.runtime().monotonic();
+        (now >= self.renewed_at + Duration::from_millis(lease_ms / RENEWALS_PER_LEASE)).then(|| {
+            self.renewed_at = now;
             lease_renewal(self.id, lease_ms)
         })
     }
@@ -96,7 +99,7 @@ pub(crate) fn lease_renewal(id: ObjectId, lease_ms: u64) -> TransactionRequest {
 
 /// The key and the manifest of an object, if one replica has them.
 #[cfg(feature = "server")]
-pub(crate) async fn find_published(backend: &impl Backend, id: ObjectId) -> Option<(Bytes, crate::message::Manifest)> {
+pub(crate) async fn find_published(backend: &impl ObjectBackend, id: ObjectId) -> Option<(Bytes, crate::message::Manifest)> {
     use crate::message::{Quorum, Reply};
 
     let read = |key| backend.call(super::backend::get(key, Quorum::Exactly(1)));

@@ -1,9 +1,8 @@
 //! Writes an object: its record, then its chunks, and then, in one transaction, the manifest and the record again.
 
-use super::Backend;
-use super::backend::{get_in_session, striping_for};
+use super::ObjectBackend;
+use super::backend::{get_in_session, retries, striping_for, unpublished};
 use super::record::{Lease, Record};
-use super::retry::Retry;
 use super::writer::{ChunkWriter, lease_ended};
 use crate::broken::mutant;
 use crate::limits::{KEY_BYTES_MAX, OBJECT_BYTES_MAX, TTL_MS_MAX, VALUE_BYTES_MAX};
@@ -39,7 +38,7 @@ pub struct Published {
 }
 
 /// An upload in progress. Dropping it aborts it, and so must any error.
-pub struct Upload<B: Backend> {
+pub struct Upload<B: ObjectBackend> {
     backend: B,
     publication: Publication,
     restore: Option<(KeySnapshot, RestoreMode)>,
@@ -49,7 +48,7 @@ pub struct Upload<B: Backend> {
     is_published: bool,
 }
 
-impl<B: Backend> Upload<B> {
+impl<B: ObjectBackend> Upload<B> {
     /// Starts an upload. The conditions are tested now as well as at the end; if one is already false, that is the inner error.
     ///
     /// # Errors
@@ -58,7 +57,7 @@ impl<B: Backend> Upload<B> {
         let restore = publication.take_restore()?;
         publication.validate(&backend).await?;
         let settings = backend.settings();
-        let mut retry = Retry::default();
+        let mut retry = retries(&backend);
         let striping = striping_for(&backend, &publication.step.key);
         let id = loop {
             // Each attempt has its own id. A delayed one could otherwise create the record again after it was collected.
@@ -67,7 +66,9 @@ impl<B: Backend> Upload<B> {
             match backend.transact(TransactionRequest::new([publication.step.clone(), open])).await {
                 Ok(outcome) if outcome.succeeded() => break id,
                 Ok(outcome) => return Ok(Err(outcome)),
-                Err(failure) if failure.kind == FailureKind::Unknown => retry.after(&backend, failure).await?,
+                Err(failure) if failure.kind == FailureKind::Unknown => {
+                    retry.after(backend.runtime(), failure).await.map_err(unpublished)?
+                }
                 Err(failure) => return Err(failure),
             }
         };
@@ -141,7 +142,7 @@ impl<B: Backend> Upload<B> {
             None => StepWrite::PutWithContext(body, expiry, context),
         };
         let transaction = TransactionRequest::new([record, step.then(put)]);
-        let mut retry = Retry::default();
+        let mut retry = retries(&self.backend);
         let mut unknown = None;
         let result = loop {
             match self.backend.transact(transaction.clone()).await {
@@ -149,8 +150,8 @@ impl<B: Backend> Upload<B> {
                 Ok(mut outcome) => break Ok(TransactionOutcome { results: outcome.results.split_off(1), ..outcome }),
                 Err(failure) => {
                     unknown = unknown.or_else(|| (failure.kind == FailureKind::Unknown).then(|| failure.clone()));
-                    if let Err(failure) = retry.after(&self.backend, failure).await {
-                        break Err(failure);
+                    if let Err(failure) = retry.after(self.backend.runtime(), failure).await {
+                        break Err(unpublished(failure));
                     }
                 }
             }
@@ -177,14 +178,14 @@ impl<B: Backend> Upload<B> {
     }
 }
 
-impl<B: Backend> AsMut<ChunkWriter<B>> for Upload<B> {
+impl<B: ObjectBackend> AsMut<ChunkWriter<B>> for Upload<B> {
     fn as_mut(&mut self) -> &mut ChunkWriter<B> {
         &mut self.writer
     }
 }
 
 /// If the abort is lost, the lease has the same effect later.
-impl<B: Backend> Drop for Upload<B> {
+impl<B: ObjectBackend> Drop for Upload<B> {
     fn drop(&mut self) {
         if !self.is_published {
             drop(self.backend.transact(self.abort()));
@@ -230,7 +231,7 @@ impl Publication {
     }
 
     /// Rejects now what would otherwise fail after the last byte. The backend is privileged, so the key is checked here too.
-    async fn validate(&self, backend: &impl Backend) -> Result<(), Failure> {
+    async fn validate(&self, backend: &impl ObjectBackend) -> Result<(), Failure> {
         let typed = (!self.content_type.is_empty()).then(|| Typed::new(&self.content_type, &[])).transpose();
         let body = typed.map_err(|error| Failure::new(FailureKind::BadRequest, error.to_string()))?.map(Body::Typed);
         check_unreserved(&self.step.key, body.as_ref())?;

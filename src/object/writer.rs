@@ -1,8 +1,8 @@
 //! Cuts a stream into chunks, and stores them with a window of writes in flight.
 
-use super::Backend;
+use super::ObjectBackend;
+use super::backend::{retries, unpublished};
 use super::record::Lease;
-use super::retry::Retry;
 use crate::broken::mutant;
 use crate::message::{Body, Change, Extent, Failure, FailureKind, Manifest, PlainWrite, Reply, Request, WriteExpiry};
 use bytes::{Buf, Bytes};
@@ -11,7 +11,7 @@ use std::hash::Hasher;
 use twox_hash::XxHash3_64;
 
 /// Writes consecutive chunks of one object. After an error, drop it.
-pub struct ChunkWriter<B: Backend> {
+pub struct ChunkWriter<B: ObjectBackend> {
     backend: B,
     /// Names the chunks, and gives their size.
     layout: Manifest,
@@ -31,7 +31,7 @@ pub struct ChunkWriter<B: Backend> {
     in_flight: VecDeque<(Request, B::Call)>,
 }
 
-impl<B: Backend> ChunkWriter<B> {
+impl<B: ObjectBackend> ChunkWriter<B> {
     pub(super) fn new(backend: B, layout: Manifest, first_chunk: u32, length_max: u64) -> ChunkWriter<B> {
         let (lease, cuts, length, ended, hasher, partial, in_flight) = Default::default();
         let next_chunk = first_chunk;
@@ -65,11 +65,11 @@ impl<B: Backend> ChunkWriter<B> {
         while self.in_flight.len() > chunks
             && let Some((put, mut call)) = self.in_flight.pop_front()
         {
-            let mut retry = Retry::default();
+            let mut retry = retries(&self.backend);
             while let Reply::Failed(failure) = call.await {
-                retry.after(&self.backend, failure).await?;
+                retry.after(self.backend.runtime(), failure).await.map_err(unpublished)?;
                 self.renew().await?;
-                call = self.backend.call(put.clone());
+                call = self.backend.start(put.clone());
             }
         }
         Ok(())
@@ -124,7 +124,7 @@ impl<B: Backend> ChunkWriter<B> {
             strict: true,
             ..PlainWrite::new(key, Change::Put(Body::Bytes(chunk)), WriteExpiry::Unset)
         });
-        self.in_flight.push_back((put.clone(), self.backend.call(put)));
+        self.in_flight.push_back((put.clone(), self.backend.start(put)));
         Ok(())
     }
 
@@ -137,7 +137,7 @@ impl<B: Backend> ChunkWriter<B> {
     }
 }
 
-impl<B: Backend> AsMut<ChunkWriter<B>> for ChunkWriter<B> {
+impl<B: ObjectBackend> AsMut<ChunkWriter<B>> for ChunkWriter<B> {
     fn as_mut(&mut self) -> &mut ChunkWriter<B> {
         self
     }

@@ -43,29 +43,27 @@ impl ExistingBuckets {
         failed.map_or(Ok(ExistingBuckets(buckets)), Err)
     }
 
-    pub fn contains(&self, name: &str) -> bool {
-        self.0.contains(name)
+    /// `None` unless the key belongs to one of these buckets.
+    pub fn member<'a>(&self, key: &'a [u8]) -> Option<BucketKey<'a>> {
+        BucketKey::of(key).filter(|key| self.0.contains(key.bucket))
     }
 
     /// Removes all keys of these buckets from a page. If it ends inside one, the next page begins behind that.
-    pub fn remove_from(&self, page: Page) -> Page {
-        let Page { keys, mut next } = page;
-        let in_bucket = |key| BucketKey::of(key).filter(|key| self.contains(key.bucket));
-
-        // The size of a bucket then costs nothing. UTF-8 never has the byte 0xff, and other names are merely listed.
-        if let Some(next) = &mut next
-            && let Some(BucketKey { bucket, role: Role::Object }) = keys.last().and_then(|key| in_bucket(key))
+    pub fn remove_from(&self, mut page: Page) -> Page {
+        // The size of a bucket then costs nothing. The cursor is text for HTTP's sake, and any names behind it are merely listed.
+        if let Some(next) = &mut page.next
+            && let Some(BucketKey { bucket, role: Role::Object }) = page.keys.last().and_then(|key| self.member(key))
         {
-            let end = Bytes::from([bucket.as_bytes(), b"/\xff"].concat());
-            next.after = end.max(next.after.clone());
+            next.after = Bytes::from(format!("{bucket}/{}", char::MAX)).max(next.after.clone());
         }
 
-        Page { keys: keys.iter().filter(|key| in_bucket(key).is_none()).cloned().collect(), next }
+        page.spared += page.keys.extract_if(.., |key| self.member(key).is_some()).count();
+        page
     }
 
     /// True for an object in one of these buckets, and for any key that describes a bucket or an upload.
     pub fn own(&self, key: &[u8]) -> bool {
-        BucketKey::of(key).is_some_and(|key| key.role != Role::Object || self.contains(key.bucket))
+        BucketKey::of(key).is_some_and(|key| key.role != Role::Object || self.0.contains(key.bucket))
     }
 }
 

@@ -4,7 +4,7 @@
 //! write, and a transaction replaces the integer by the sum. Reading an integer and its amounts as their sum would need no
 //! majority, but a put of the total misses any amounts that have been folded since its read, and they would count twice.
 
-use super::attempts::{Attempts, Backoff};
+use super::attempts::Attempts;
 use super::{Backend, Change, Consistency, Part, Read, SWAP_ATTEMPTS, WriteOptions, Written, invalid};
 use crate::message::operation::{Edit, Operation};
 use crate::message::{
@@ -30,7 +30,7 @@ pub(super) struct Increment {
 
 impl Increment {
     pub async fn send(self, backend: &impl Backend) -> Result<Written, Failure> {
-        let mut attempts = Attempts::new(SWAP_ATTEMPTS, Backoff::ProportionalUpTo(PAUSE_MAX));
+        let mut attempts = Attempts::proportional(SWAP_ATTEMPTS, PAUSE_MAX);
         while attempts.next(backend.runtime()).await {
             match Written::of(backend.call(self.to_request()).await) {
                 Err(refusal) if refusal.is_of_plain_integer() => {}

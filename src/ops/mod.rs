@@ -8,7 +8,6 @@
 #![allow(missing_docs, reason = "most items are public only for the simulator")]
 
 mod attempts;
-mod backend;
 pub(crate) mod buckets;
 mod difference;
 pub(crate) mod element;
@@ -27,7 +26,6 @@ mod read;
 pub mod redis;
 mod renewal;
 pub(crate) mod replace;
-mod retry;
 #[cfg(feature = "server")]
 pub mod s3;
 mod scan;
@@ -39,23 +37,24 @@ mod testing;
 #[cfg(test)]
 mod tests;
 mod upload;
+mod walk;
 mod write;
 
+pub use crate::backend::{Backend, Runtime};
+pub(crate) use crate::backend::{Retry, invalid, is_transient, unexpected, unexpected_reply};
 pub(crate) use crate::message::Part;
 pub use crate::message::plain_write::Change;
-pub use backend::{Backend, Runtime};
-pub(crate) use backend::{invalid, unexpected, unexpected_reply};
 pub use filter::{Comparison, Filter, FilterError};
 pub use follower::{FollowedPage, Follower};
 pub use prefix_delete::{DeletedPage, PrefixDelete};
-pub use range::{Entries, Range};
+pub use range::Range;
 pub(crate) use read::{Consistency, check_no_object, explain};
 pub use read::{Lookup, Read};
 pub use renewal::{Renewal, RenewalError};
-pub(crate) use retry::{Retry, is_transient};
-pub use scan::{Page, Scan, ScanError};
+pub use scan::{Page, Scan};
 pub(crate) use swap::SWAP_ATTEMPTS;
 pub use swap::Swap;
 pub(crate) use upload::{Upload, object_meets_quorum};
+pub use walk::Walk;
 pub(crate) use write::Scope;
 pub use write::{Guard, Verdict, Write, WriteOptions, Written};

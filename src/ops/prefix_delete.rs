@@ -3,11 +3,11 @@
 //! There is no range tombstone: replicas share no time that could say which writes one covers. So the delete is not atomic. It
 //! removes every key that a majority had acknowledged before it began, unless that is written again meanwhile.
 
-use super::buckets::ExistingBuckets;
 use super::{Backend, Change, Page, Scan, Write, WriteOptions, invalid};
 use crate::base::concurrent::for_each_concurrent;
-use crate::broken::mutant;
+use crate::broken::unless_mutant;
 use crate::limits::BATCH_IN_FLIGHT_MAX;
+use crate::message::bucket_key::{BucketKey, Role};
 use crate::message::{DatabaseId, Failure, FailureKind, is_reserved_name};
 use bytes::Bytes;
 
@@ -18,13 +18,13 @@ pub struct PrefixDelete {
 }
 
 /// The result of one page of a [`PrefixDelete`].
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct DeletedPage {
     pub deleted: usize,
-    /// The keys of S3 buckets.
+    /// The keys of S3 buckets that were listed. The rest of a bucket in which a page ends is passed over, and not counted.
     pub skipped: usize,
     /// The rest of the delete, if any.
-    pub next: Option<PrefixDelete>,
+    pub next: Option<Scan>,
 }
 
 impl PrefixDelete {
@@ -65,17 +65,12 @@ impl PrefixDelete {
 
     /// The keys that [`PrefixDelete::page`] would delete now, and its result.
     pub(crate) async fn preview(&self, backend: &impl Backend) -> Result<(Vec<Bytes>, DeletedPage), Failure> {
-        let Page { mut keys, next } = self.scan.page(backend).await?;
-        let listed = keys.len();
+        let scan = Scan { spares_buckets: unless_mutant!(PrefixDeleteTakesBuckets, true, false), ..self.scan.clone() };
+        let Page { mut keys, spared, next } = scan.page(backend).await?;
 
-        // Reading the buckets after each page also finds one that was created during the delete.
-        let buckets = ExistingBuckets::of(backend, &keys, self.scan.deadline_ms).await?;
-        keys.retain(|key| {
-            mutant!(PrefixDeleteTakesBuckets, return true);
-            !buckets.own(key)
-        });
-
-        let page = DeletedPage { deleted: keys.len(), skipped: listed - keys.len(), next: next.map(|scan| PrefixDelete { scan }) };
+        // Only S3 and a flush can abort an upload, so its key stays even if its bucket is gone.
+        let left = keys.extract_if(.., |key| BucketKey::of(key).is_some_and(|key| key.role != Role::Object)).count();
+        let page = DeletedPage { deleted: keys.len(), skipped: spared + left, next };
         Ok((keys, page))
     }
 }

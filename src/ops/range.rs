@@ -2,9 +2,9 @@
 //!
 //! The owners cannot filter, because documents merge by field. If one has `x=1` and another `y=2`, only their merge meets both.
 
-use super::{Backend, Consistency, Filter, Read, Runtime, Scan, ScanError};
+use super::{Backend, Consistency, Filter, Read, Runtime, Scan};
 use crate::base::concurrent::for_each_concurrent;
-use crate::broken::mutant;
+use crate::broken::{mutant, unless_mutant};
 use crate::limits::{
     BATCH_IN_FLIGHT_MAX, BATCH_RESPONSE_BYTES_MAX, REQUEST_DEADLINE_MS, SCAN_EXAMINED_BYTES_MAX, SCAN_EXAMINED_KEYS_MAX,
     SCAN_PAGE_KEYS_MAX,
@@ -64,7 +64,7 @@ impl Range {
     }
 
     /// Fetches the page at this position. It may be repeated after a failure.
-    pub async fn page(&self, backend: &impl Backend) -> Result<Entries, ScanError> {
+    pub async fn page(&self, backend: &impl Backend) -> Result<Entries, Failure> {
         // A client that timed out would otherwise ask for the same page again and again.
         let timeout_ms = if self.scan.deadline_ms == 0 { REQUEST_DEADLINE_MS } else { self.scan.deadline_ms.into() };
         let due = backend.runtime().monotonic() + Duration::from_millis(timeout_ms / 2);
@@ -76,11 +76,12 @@ impl Range {
             let page_keys = if is_selective { position.page_keys.max(SCAN_PAGE_KEYS_MAX as u32) } else { position.page_keys };
             let listed = Scan { page_keys, ..position.clone() }.page(backend).await?;
 
-            let mut count = self.examine(backend, &listed.keys, &mut progress).await.map_err(ScanError::Failed)?;
-            mutant!(RangeSkipsUnreadKeys, count = listed.keys.len());
-            position.after = match listed.next {
-                _ if count < listed.keys.len() => listed.keys[count - 1].clone(),
-                Some(next) => next.after,
+            let count = self.examine(backend, &listed.keys, &mut progress).await?;
+            position = match listed.next {
+                _ if unless_mutant!(RangeSkipsUnreadKeys, count < listed.keys.len(), false) => {
+                    Scan { after: listed.keys[count - 1].clone(), ..position }
+                }
+                Some(next) => Scan { page_keys: position.page_keys, ..next },
                 None => return Ok(progress.page),
             };
 
@@ -115,7 +116,8 @@ impl Range {
                     break;
                 }
                 if let Some(found) = matched {
-                    progress.page.entries.push((keys[count].clone(), found));
+                    // A copy, so that a selective page does not keep all of its listings in memory.
+                    progress.page.entries.push((Bytes::copy_from_slice(&keys[count]), found));
                     progress.kept_bytes += bytes;
                 }
                 progress.page.examined += 1;

@@ -1,15 +1,11 @@
 //! Reads of one key.
 
-use super::{Backend, Runtime, invalid, unexpected, unexpected_reply};
+use super::{Backend, invalid, unexpected, unexpected_reply};
 use crate::message::{
     Explained, Failure, FailureKind, Found, KeyStep, Manifest, Missing, Part, PlainRead, Quorum, Reply, Request,
     TransactionRequest, Why,
 };
 use bytes::Bytes;
-use std::time::Duration;
-
-/// The pause of [`Read::send_with_attempts`].
-const RETRY_PAUSE: Duration = Duration::from_millis(250);
 
 /// A read of one key. The default is a majority read of the whole value.
 #[derive(Clone, Debug, Default)]
@@ -78,18 +74,6 @@ impl Read {
             found.require_owners()?;
         }
         Ok(lookup)
-    }
-
-    /// Repeats the read after any failure but an invalid request, up to this many attempts in all.
-    pub(crate) async fn send_with_attempts(&self, backend: &impl Backend, attempts: u32) -> Result<Lookup, Failure> {
-        for _ in 1..attempts {
-            match self.send(backend).await {
-                Err(failure) if failure.kind != FailureKind::BadRequest => {}
-                result => return result,
-            }
-            backend.runtime().sleep(RETRY_PAUSE).await;
-        }
-        self.send(backend).await
     }
 
     /// A strict read or, if that fails, one from a single replica, for a check before a write that needs no majority. The flag is

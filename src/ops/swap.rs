@@ -1,6 +1,6 @@
 //! Compare-and-swap.
 
-use super::attempts::{Attempts, Backoff};
+use super::attempts::Attempts;
 use super::difference::difference;
 use super::read::check_no_object;
 use super::{Backend, Change, Consistency, Guard, Read, Verdict, Write, WriteOptions, invalid};
@@ -38,7 +38,7 @@ impl Swap {
         backend: &impl Backend,
         mut change: impl FnMut(Option<Found>) -> F,
     ) -> Result<Option<(T, Verdict)>, E> {
-        let mut attempts = Attempts::new(self.attempts_max, Backoff::ProportionalUpTo(PAUSE_MAX));
+        let mut attempts = Attempts::proportional(self.attempts_max, PAUSE_MAX);
         let mut last = None;
         while !matches!(last, Some((_, Verdict::Applied { .. }))) && attempts.next(backend.runtime()).await {
             let found = self.read(backend).await?;

@@ -9,7 +9,10 @@ use crate::message::channel::{ChannelCall, ChannelReply};
 use crate::message::lock::{LockId, LockNeed, LockRequest};
 use crate::message::update::{Locking, UpdateCall, UpdateReply};
 use crate::message::values::BriefReply;
-use crate::message::{Failure, Found, Manifest, PlainRead, Reply, Request, TransactionRequest, TransactionResult, Value};
+use crate::message::{
+    ETag, Failure, Found, KeyResult, Listed, Manifest, PlainRead, Reply, Request, TransactionOutcome, TransactionRequest,
+    TransactionResult, Value,
+};
 use crate::object::Publication;
 use bytes::Bytes;
 use std::cell::{Cell, RefCell};
@@ -70,6 +73,18 @@ pub(super) fn found(json: &'static str, stood_in: u8) -> Found {
         stood_in,
         expiry_ms: 0,
     }
+}
+
+/// A page of a scan that is not the last.
+pub(super) fn listed(keys: &[&'static str]) -> Reply {
+    let keys: Vec<Bytes> = keys.iter().copied().map(Bytes::from).collect();
+    Reply::Listed(Listed { resume_after: keys.last().unwrap().clone(), keys, more: true })
+}
+
+/// The result of looking for a bucket.
+pub(super) fn bucket(exists: bool) -> TransactionResult {
+    let result = KeyResult { previous_etag: exists.then(|| ETag::of(&[], false)), ..KeyResult::default() };
+    Ok(TransactionOutcome { results: vec![result], failed_condition: None, fencing_token: 0, is_abridged: false })
 }
 
 /// Runs an operation on a [`MockBackend`], which never waits.

@@ -1,6 +1,6 @@
 //! The requests that operations send, and their retries.
 
-use super::attempts::{Attempts, Backoff};
+use super::attempts::Attempts;
 use super::patch::{Patch, PatchError};
 use super::testing::{MockBackend, backend, found, run};
 use super::*;
@@ -97,7 +97,7 @@ fn a_scan_continues_after_an_empty_page_and_stops_if_its_cursor_does_not_advance
     let backend = backend([empty_page(), empty_page()], []);
     let next = run(Scan::of(Bytes::new()).page(&backend)).unwrap().next.unwrap();
     assert_eq!(next.after, KEY);
-    assert!(matches!(run(next.page(&backend)), Err(ScanError::Stalled)));
+    assert!(run(next.page(&backend)).unwrap_err().message.contains("did not advance"));
 }
 
 #[test]
@@ -116,9 +116,10 @@ fn a_swap_repeats_only_after_a_false_condition() {
 #[test]
 fn pauses_between_attempts_double_up_to_their_limit() {
     let ms = Duration::from_millis;
-    for (backoff, expected) in [(Backoff::UpTo(ms(5)), [0, 1, 2, 4, 5]), (Backoff::ProportionalUpTo(ms(100)), [0, 20, 40, 80, 100])]
+    for (mut attempts, expected) in
+        [(Attempts::new(5, ms(5)), [0, 1, 2, 4, 5]), (Attempts::proportional(5, ms(100)), [0, 20, 40, 80, 100])]
     {
-        let (backend, mut attempts, mut pauses) = (MockBackend::default(), Attempts::new(5, backoff), Vec::new());
+        let (backend, mut pauses) = (MockBackend::default(), Vec::new());
         let mut end = Duration::ZERO;
         while run(attempts.next(&backend)) {
             pauses.push((backend.now.get() - end).as_millis());
@@ -135,6 +136,16 @@ fn retries_end_at_a_permanent_failure_or_at_the_time_limit() {
         let backend = MockBackend::default();
         let result = run(Retry::for_up_to(Duration::from_secs(2)).run(&backend, || async { Err::<(), _>(failure(kind)) }));
         assert_eq!((result, backend.now.get().as_millis()), (Err(failure(kind)), elapsed_ms));
+    }
+}
+
+#[test]
+fn a_peer_does_not_keep_its_client_waiting_for_its_own_disk_or_cluster() {
+    use FailureKind::{NotFormed, Overloaded, Storage, Unavailable, Unknown};
+    for (kind, is_retried) in [(Unavailable, true), (Unknown, true), (Overloaded, true), (NotFormed, false), (Storage, false)] {
+        let (backend, limit) = (MockBackend::default(), Duration::from_secs(1));
+        assert!(run(Retry::for_up_to(limit).after(&backend, failure(kind))).is_ok(), "{kind:?}");
+        assert_eq!(run(Retry::inside_peer(&backend, limit).after(&backend, failure(kind))).is_ok(), is_retried, "{kind:?}");
     }
 }
 

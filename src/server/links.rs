@@ -8,6 +8,7 @@ use super::legacy::with_default_port;
 use super::link_input::LinkInput;
 use super::names::DisplayNames;
 use super::snapshots;
+use crate::base::backoff::REDIAL;
 use crate::limits;
 use crate::link::{DecodeError, Decoded, Decoder};
 use crate::peer::{Event, NodeIdentity, PeerMessage};
@@ -165,7 +166,7 @@ async fn maintain_link(driver: SharedDriver, member: MemberId, credentials: Cred
     let signals = driver.borrow().signals.clone();
     let mut is_first_round = true;
     let mut last_hurried: Option<Instant> = None;
-    let mut backoff_ms = limits::REDIAL_MS_MIN;
+    let mut pauses = 0;
     let mut dialer = Dialer { member, last_errors: BTreeMap::new(), occupants: BTreeMap::new(), rounds: 0 };
 
     while driver.borrow().wants_link(member) {
@@ -191,8 +192,9 @@ async fn maintain_link(driver: SharedDriver, member: MemberId, credentials: Cred
 
         if started.elapsed() >= Duration::from_millis(limits::REDIAL_MS_MAX) && dialer.last_errors.is_empty() {
             // The link was stable, so the member will probably be back soon.
-            backoff_ms = limits::REDIAL_MS_MIN;
+            pauses = 0;
         }
+        let backoff_ms = REDIAL.pause_ms(pauses);
         let jitter = rand::random::<u64>() % (backoff_ms / 2 + 1);
         // A member that has just restarted introduces itself, and cannot coordinate until it is dialled. Introductions are
         // anonymous, so they cut the backoff short only now and then.
@@ -201,7 +203,7 @@ async fn maintain_link(driver: SharedDriver, member: MemberId, credentials: Cred
             () = tokio::time::sleep(Duration::from_millis(backoff_ms + jitter)) => {}
             () = signals.introduced.notified(), if may_hurry => last_hurried = Some(Instant::now()),
         }
-        backoff_ms = (backoff_ms * 2).min(limits::REDIAL_MS_MAX);
+        pauses = pauses.saturating_add(1);
     }
 }
 

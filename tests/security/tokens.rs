@@ -181,7 +181,7 @@ async fn a_tenant_deletes_only_its_own_prefix() {
     fails(&site.as_token("tenant", 0, "del --prefix acme --yes").await, 4, "permission denied");
     fails(&site.as_token("tenant", 0, "get .buckets/files").await, 4, "permission denied");
     assert_contains(&succeeds(site.as_token("tenant", 0, "del --prefix acme/ --yes").await).stdout, &["deleted 2 keys"]);
-    assert_contains(&succeeds(site.as_token("tenant", 0, "del --prefix files/mine/ --yes").await).stdout, &["not 1 key of S3"]);
+    assert_contains(&succeeds(site.as_token("tenant", 0, "del --prefix files/mine/ --yes").await).stdout, &["not those of S3"]);
     assert_eq!(succeeds(site.as_token("admin", 0, "scan").await).stdout, ".buckets/files\nacme2\nfiles/mine/1\n");
 }
 

@@ -15,7 +15,7 @@ use henge::message::{KeyOperation, List, Put, Quorum, Transaction};
 use henge::unstable::limits::EXPIRY_GRACE_MS;
 use henge::unstable::membership::Command;
 use henge::unstable::message::{Direction, Reply, Request};
-use henge::unstable::object::Backend;
+use henge::unstable::ops::Backend;
 use henge::unstable::peer::Call;
 use std::num::NonZeroU64;
 

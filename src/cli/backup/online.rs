@@ -10,18 +10,20 @@ use crate::backup::{Losses, Origin};
 use crate::cli::key_filter::KeyFilter;
 use crate::cli::patience::Patience;
 use crate::cli::serial::{SerialSource, UsedDatabases};
-use crate::cli::{Exit, GlobalArgs, libraries, output};
+use crate::cli::{Exit, GlobalArgs, libraries, output, read_ahead};
 use crate::client::Client;
 use crate::client::download::Download;
 use crate::message::bucket_key::bucket_of_prefix;
 use crate::message::{DatabaseId, Failure, KeySnapshot, Quorum};
 use crate::ops::snapshot::{self, SnapshotRead};
-use crate::ops::{Page, Scan};
-use crate::system::wall_ms;
+use crate::ops::{Scan, Walk};
+use crate::system::{SystemRuntime, wall_ms};
 use bytes::Bytes;
+use futures_util::TryStreamExt;
+use std::pin::pin;
 use std::sync::Arc;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
-use tokio::task::{JoinError, JoinSet};
+use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 const READS_IN_FLIGHT: usize = 512;
@@ -48,10 +50,9 @@ struct Fetched {
 }
 
 pub(super) async fn run(args: &Args, filter: KeyFilter, global: &GlobalArgs) -> Result<(Summary, u64), Exit> {
-    let prefix = filter.prefix();
     let client = global.connect().await?;
     let ring = client.ring_table().await?;
-    let origin = Origin { cluster: ring.cluster, started_ms: wall_ms(), prefix: prefix.clone() };
+    let origin = Origin { cluster: ring.cluster, started_ms: wall_ms(), prefix: filter.prefix() };
 
     let progress = summary::progress(None);
     let patience = Patience::new(args.patience, &progress);
@@ -61,7 +62,7 @@ pub(super) async fn run(args: &Args, filter: KeyFilter, global: &GlobalArgs) -> 
         Source { client, filter: filter.clone(), r: args.r, patience, pace, large_reads, prefetcher: Prefetcher::new() };
 
     // A backup need not have the keys that are created after its start.
-    if source.filter == KeyFilter::AllDatabases && !source.has_other_databases().await? {
+    if source.filter == KeyFilter::AllDatabases && !source.has_other_databases().await.map_err(unlisted)? {
         source.filter = KeyFilter::DEFAULT_DATABASE;
     }
     let source = Arc::new(source);
@@ -97,32 +98,23 @@ pub(super) async fn run(args: &Args, filter: KeyFilter, global: &GlobalArgs) -> 
     let bucket = source.read_bucket().await?;
     let mut sink = Sink::create(&args.dest, origin, bucket, serial_data, &progress)?;
 
-    let list = |scan| {
-        let source = source.clone();
-        tokio::spawn(async move { source.list(scan).await })
-    };
-
-    let mut next_page = Some(list(Scan { r: args.r, ..Scan::of(prefix) }));
+    let mut keys = pin!(read_ahead::keys(&source.client, source.walk(source.filter.scan(args.r))));
     let mut reads = JoinSet::new();
-    while let Some(page) = next_page {
-        let Page { keys, next } = page.await.map_err(aborted)??;
-        next_page = next.map(list);
-        for key in keys {
-            if reads.len() == READS_IN_FLIGHT {
-                source.write_next(&mut reads, &mut sink).await?;
-            }
+    while let Some(key) = keys.try_next().await.map_err(unlisted)? {
+        if reads.len() == READS_IN_FLIGHT {
+            source.write_next(&mut reads, &mut sink).await?;
+        }
 
-            if let Some(pause) = source.pace.next_pause(Instant::now()) {
-                tokio::time::sleep(pause).await;
-            }
+        if let Some(pause) = source.pace.next_pause(Instant::now()) {
+            tokio::time::sleep(pause).await;
+        }
 
-            let is_bucket = is_bucket_key(&key);
-            reads.spawn(source.clone().fetch(key));
+        let is_bucket = is_bucket_key(&key);
+        reads.spawn(source.clone().fetch(key));
 
-            // A bucket must precede its objects in the backup, as it does in the scan.
-            while is_bucket && !reads.is_empty() {
-                source.write_next(&mut reads, &mut sink).await?;
-            }
+        // A bucket must precede its objects in the backup, as it does in the scan.
+        while is_bucket && !reads.is_empty() {
+            source.write_next(&mut reads, &mut sink).await?;
         }
     }
 
@@ -134,17 +126,20 @@ pub(super) async fn run(args: &Args, filter: KeyFilter, global: &GlobalArgs) -> 
 }
 
 impl Source {
-    async fn has_other_databases(&self) -> Result<bool, Exit> {
-        // A token with a prefix should be refused for database 0, which its user knows.
-        self.list(Scan { r: self.r, page_keys: 1, ..Scan::of(Bytes::new()) }).await?;
+    fn walk(&self, scan: Scan) -> Walk {
+        Walk::retrying(scan, self.patience.retries())
+    }
 
-        let mut next = DatabaseId::all().nth(1).map(|first| Scan { r: self.r, ..Scan::of(first.key(b"")) });
-        while let Some(scan) = next {
-            let page = self.list(scan).await?;
-            if !page.keys.is_empty() {
+    async fn has_other_databases(&self) -> Result<bool, Failure> {
+        // A token with a prefix should be refused for database 0, which its user knows.
+        let all = KeyFilter::AllDatabases.scan(self.r);
+        self.walk(Scan { page_keys: 1, ..all.clone() }).keys(&self.client).await?;
+
+        let mut walk = self.walk(Scan { prefix: DatabaseId::new(1).expect("there are several").key(b""), ..all });
+        while let Some(keys) = walk.keys(&self.client).await? {
+            if !keys.is_empty() {
                 return Ok(true);
             }
-            next = page.next;
         }
         Ok(false)
     }
@@ -162,12 +157,6 @@ impl Source {
             }
             Err(failure) => Err(unreadable(&key, failure)),
         }
-    }
-
-    async fn list(&self, scan: Scan) -> Result<Page, Exit> {
-        let page = self.patience.retry(|| async { scan.page(&self.client).await.map_err(Failure::from) }).await;
-        let page = page.map_err(|failure| failed("list the keys", failure))?;
-        Ok(self.filter.continue_scan(&scan, page))
     }
 
     /// `None` if the key was deleted or has expired since it was listed.
@@ -195,7 +184,9 @@ impl Source {
     /// Writes the key whose read finishes next.
     async fn write_next(&self, reads: &mut JoinSet<Result<Option<Fetched>, Exit>>, sink: &mut Sink) -> Result<(), Exit> {
         let Some(read) = reads.join_next().await else { return Ok(()) };
-        let Some(Fetched { key, mut snapshot, mut packed, data, _large_read }) = read.map_err(aborted)?? else { return Ok(()) };
+        let Some(Fetched { key, mut snapshot, mut packed, data, _large_read }) = read.expect("no read is aborted")? else {
+            return Ok(());
+        };
 
         if let Some(data) = data {
             sink.key(&key, &snapshot, &packed).await?;
@@ -205,14 +196,14 @@ impl Source {
             return Ok(());
         }
 
-        let mut backoff = self.patience.backoff();
+        let mut retry = self.patience.retries();
         loop {
             sink.key(&key, &snapshot, &packed).await?;
             let Err(failure) = self.write_objects(&key, &snapshot, sink).await? else { return Ok(()) };
 
             // Most likely an object was replaced, deleted or has expired.
             sink.cancel();
-            backoff.after(failure).await.map_err(|failure| unreadable(&key, failure))?;
+            retry.after(&SystemRuntime, failure).await.map_err(|failure| unreadable(&key, failure))?;
 
             let Some(newer) = whole(self.read(&key, u32::MAX).await?)? else { return Ok(()) };
             (snapshot, packed) = newer;
@@ -244,6 +235,10 @@ fn whole(read: SnapshotRead) -> Result<Option<(KeySnapshot, Bytes)>, Exit> {
     }
 }
 
+fn unlisted(failure: Failure) -> Exit {
+    failed("list the keys", failure)
+}
+
 fn unreadable(key: &[u8], failure: Failure) -> Exit {
     failed(&format!("read key {}", quoted(key)), failure)
 }
@@ -251,8 +246,4 @@ fn unreadable(key: &[u8], failure: Failure) -> Exit {
 fn failed(action: &str, failure: Failure) -> Exit {
     let advice = if failure.is_permission_denied() { "; select the token's keys with --db or --prefix" } else { "" };
     Failure { message: format!("no backup was made: cannot {action}: {failure}{advice}"), ..failure }.into()
-}
-
-fn aborted(error: JoinError) -> Exit {
-    Exit::new(Exit::UNAVAILABLE, error.to_string())
 }

@@ -1,4 +1,4 @@
-//! Progress and summary output of `backup` and `restore`.
+//! Progress and summary output of `backup` and `restore`. `export` shows the same progress.
 
 use crate::backup::{Losses, Origin, Reader, Totals};
 use crate::cli::layout::plural;

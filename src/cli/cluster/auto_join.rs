@@ -3,21 +3,19 @@
 use super::intent::Intent;
 use super::propose::{prepare, propose};
 use super::survey::{Survey, inspect};
+use crate::base::backoff::Backoff;
 use crate::cli::Exit;
 use crate::client::Connector;
 use crate::membership::Consent;
-use std::time::Duration;
 use tokio::time::sleep;
 
-const BACKOFF_MIN: Duration = Duration::from_millis(200);
-const BACKOFF_MAX: Duration = Duration::from_secs(3);
+const BACKOFF: Backoff = Backoff::from_millis(200, 3_000);
 
 /// Returns once the peer that advertises `me` is in a cluster. Every failure is retried, since a seed may yet start and an operator
 /// may yet remove the member that has this peer's name.
 pub(in crate::cli) async fn run(me: String, seeds: Vec<String>, connector: Connector) {
-    let mut backoff = BACKOFF_MIN;
     let mut last_reason = None;
-    loop {
+    for pauses in 0.. {
         match attempt(&me, &seeds, &connector).await {
             Ok(true) => return,
             Err(Exit { message, .. }) if message != last_reason => {
@@ -28,9 +26,8 @@ pub(in crate::cli) async fn run(me: String, seeds: Vec<String>, connector: Conne
         }
 
         // The jitter separates peers that were started together.
-        let pause = backoff.mul_f64(rand::random_range(0.5..1.0));
+        let pause = BACKOFF.pause(pauses).mul_f64(rand::random_range(0.5..1.0));
         sleep(pause).await;
-        backoff = BACKOFF_MAX.min(backoff * 2);
     }
 }
 

@@ -1,21 +1,19 @@
-//! Lists keys and reads their values, concurrently but in order.
+//! Reads the values of keys, concurrently but in order.
 
-use super::super::Exit;
 use super::super::load_input::RECORD_BYTES_MAX;
 use super::super::transfer::download_whole;
 use super::loss::{self, Inspection, Loss};
 use super::{Format, commands, line};
 use crate::cli::key_filter::KeyFilter;
+use crate::cli::read_ahead::{self, spawned};
 use crate::client::Client;
 use crate::limits::{DOCUMENT_BYTES_MAX, DOCUMENT_LEAVES_MAX, RESP_COMMAND_BYTES_MAX};
-use crate::message::{Manifest, Quorum, Value, key_name};
-use crate::ops::{self, Consistency, Page, Read, Retry, replace};
+use crate::message::{Failure, Manifest, Quorum, Value, key_name};
+use crate::ops::{self, Consistency, Read, Retry, Walk, replace};
 use crate::system::SystemRuntime;
 use crate::vclock::{KeyType, Path};
 use bytes::Bytes;
-use std::collections::VecDeque;
-use std::time::Duration;
-use tokio::task::JoinHandle;
+use futures_util::{Stream, TryStreamExt};
 
 /// Maximum concurrent reads. Each may return a megabyte, so this also bounds memory.
 const READS_MAX: usize = 32;
@@ -41,69 +39,32 @@ struct LargeString {
     expiry_ms: u64,
 }
 
-pub(super) struct Scan {
-    fetcher: Fetcher,
-    next_page: Option<Task<Page>>,
-    keys: std::vec::IntoIter<Bytes>,
-    reads: VecDeque<Task<Exported>>,
-}
-
-type Task<T> = JoinHandle<Result<T, Exit>>;
-
-impl Scan {
-    pub(super) fn start(fetcher: Fetcher) -> Scan {
-        let next_page =
-            Some(tokio::spawn(fetcher.clone().page(ops::Scan { r: fetcher.r, ..ops::Scan::of(fetcher.filter.prefix()) })));
-        Scan { fetcher, next_page, keys: Default::default(), reads: VecDeque::new() }
-    }
-
-    pub(super) async fn next(&mut self) -> Result<Option<Exported>, Exit> {
-        while self.reads.len() < READS_MAX {
-            if let Some(key) = self.keys.next() {
-                self.reads.push_back(tokio::spawn(self.fetcher.clone().export(key)));
-                continue;
-            }
-
-            let Some(task) = self.next_page.take() else { break };
-            let Page { keys, next } = join(task).await?;
-            self.keys = keys.into_iter();
-            self.next_page = next.map(|scan| tokio::spawn(self.fetcher.clone().page(scan)));
-        }
-
-        let Some(task) = self.reads.pop_front() else { return Ok(None) };
-        self.fetcher.complete(join(task).await?).await.map(Some)
-    }
-}
-
-async fn join<T>(task: Task<T>) -> Result<T, Exit> {
-    task.await.map_err(|error| Exit::new(Exit::UNAVAILABLE, error.to_string()))?
-}
-
 #[derive(Clone)]
 pub(super) struct Fetcher {
     pub(super) client: Client,
     pub(super) filter: KeyFilter,
     pub(super) r: Quorum,
-    /// How long to retry a request.
-    pub(super) patience: Duration,
+    /// The retries of each request.
+    pub(super) retry: Retry,
     pub(super) format: Format,
     pub(super) inspects: bool,
 }
 
 impl Fetcher {
-    async fn page(self, scan: ops::Scan) -> Result<Page, Exit> {
-        let page = Retry::for_up_to(self.patience).run(&SystemRuntime, || async { Ok(scan.page(&self.client).await?) }).await?;
-        Ok(self.filter.continue_scan(&scan, page))
+    /// The selected keys, in order.
+    pub(super) fn all(&self) -> impl Stream<Item = Result<Exported, Failure>> {
+        let keys = read_ahead::keys(&self.client, Walk::retrying(self.filter.scan(self.r), self.retry.clone()));
+        keys.map_ok(|key| spawned(self.clone().export(key))).try_buffered(READS_MAX).and_then(|exported| self.complete(exported))
     }
 
-    async fn export(self, key: Bytes) -> Result<Exported, Exit> {
+    async fn export(self, key: Bytes) -> Result<Exported, Failure> {
         let read = Read { r: self.r, consistency: Consistency::Strict, last_writer_wins: true, ..Read::of(key.clone()) };
         let mut exported = Exported { key, line: Vec::new(), losses: Vec::new(), is_uninspected: false, large_string: None };
-        let lookup = Retry::for_up_to(self.patience).run(&SystemRuntime, || read.send(&self.client)).await?;
+        let lookup = self.retry.clone().run(&SystemRuntime, || read.send(&self.client)).await?;
         let Some(found) = lookup.into_found() else {
             // The newest sibling may have expired.
             let read = Read { last_writer_wins: false, ..read };
-            let lookup = Retry::for_up_to(self.patience).run(&SystemRuntime, || read.send(&self.client)).await?;
+            let lookup = self.retry.clone().run(&SystemRuntime, || read.send(&self.client)).await?;
             if lookup.into_found().is_some() {
                 exported.losses.push(Loss::Siblings);
             }
@@ -164,8 +125,8 @@ impl Fetcher {
     }
 
     /// Downloads a large string.
-    async fn complete(&self, mut exported: Exported) -> Result<Exported, Exit> {
-        let mut retry = Retry::for_up_to(self.patience);
+    async fn complete(&self, mut exported: Exported) -> Result<Exported, Failure> {
+        let mut retry = self.retry.clone();
         while let Some(LargeString { object, expiry_ms }) = exported.large_string.take() {
             match download_whole(&self.client, &exported.key, object).await {
                 Ok(data) => exported.line = commands::of_value(key_name(&exported.key), &Value::Bytes(data), expiry_ms),

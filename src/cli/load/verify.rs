@@ -14,12 +14,14 @@ use crate::gateway::json::ValueJson;
 use crate::limits::RESP_COMMAND_BYTES_MAX;
 use crate::message::{Body, Manifest, Members, Quorum, Value};
 use crate::ops::replace::leaves_of_long_text;
-use crate::ops::{Lookup, Part, Read};
+use crate::ops::{Lookup, Part, Read, Retry};
+use crate::system::SystemRuntime;
 use crate::vclock::Path;
 use crate::wire::escaped;
 use bytes::Bytes;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
 /// State shared by the verification workers.
 pub(super) struct Verify {
@@ -46,8 +48,8 @@ struct Difference {
     description: String,
 }
 
-/// Maximum attempts per read, to ride out unavailable replicas.
-const ATTEMPTS_MAX: u32 = 20;
+/// How long a read is retried, to ride out unavailable replicas.
+const PATIENCE: Duration = Duration::from_secs(5);
 
 impl Verify {
     pub(super) fn new(client: Client, clock: RemoteClock, source: Arc<Source>, r: Quorum, paths: usize) -> Verify {
@@ -148,7 +150,7 @@ pub(super) fn expected_value(content: &Content) -> Value {
 /// Compares a stored value with the input, and returns its expiry, or 0 if it has none. The error describes the difference.
 pub(super) async fn compare(client: &Client, r: Quorum, key: &Bytes, path: &str, expected: &Value) -> Result<u64, String> {
     let read = Read { part: Part::Path(path.into()), r, ..Read::of(key.clone()) };
-    let lookup = read.send_with_attempts(client, ATTEMPTS_MAX).await.map_err(|failure| failure.message)?;
+    let lookup = Retry::for_up_to(PATIENCE).run(&SystemRuntime, || read.send(client)).await.map_err(|failure| failure.message)?;
     let Lookup::Found(found) = lookup else { return Err("not found".into()) };
 
     let mut value = match found.value {

@@ -10,6 +10,7 @@ use crate::cli::backup::summary::quoted;
 use crate::client::upload::{INTERRUPTIONS_MAX, UploadError};
 use crate::message::{Condition, ETag, Failure, FailureKind, KeySnapshot, Mutation, RestoreMode, Restored};
 use crate::ops::{Change, Guard, Upload, Verdict, Write, WriteOptions, snapshot};
+use crate::system::SystemRuntime;
 use bytes::Bytes;
 use std::sync::atomic::Ordering::Relaxed;
 use tokio::io::AsyncRead;
@@ -96,7 +97,7 @@ impl KeyInParts<'_> {
 
     /// Writes one part unless the key has it already. Returns false if the key has other contents, or the data ends early.
     async fn write_part(&mut self, index: usize, data: &mut ObjectData<'_>) -> Result<bool, Failure> {
-        let mut backoff = self.target.patience.backoff();
+        let mut retry = self.target.patience.retries();
         let mut interruptions = 0;
         let mut last_failure = None;
 
@@ -141,13 +142,13 @@ impl KeyInParts<'_> {
                 Err(UploadError::Interrupted(failure)) if interruptions < INTERRUPTIONS_MAX => {
                     // The time spent uploading was no outage.
                     interruptions += 1;
-                    backoff = self.target.patience.backoff();
+                    retry = self.target.patience.retries();
                     failure
                 }
                 Err(UploadError::Request(failure) | UploadError::Interrupted(failure)) => failure,
                 Err(UploadError::Source(_)) => return Ok(false),
             };
-            backoff.after(failure.clone()).await?;
+            retry.after(&SystemRuntime, failure.clone()).await?;
             last_failure = Some(failure);
         }
     }

@@ -50,7 +50,7 @@ impl<'a> SerialReader<'a> {
             match self.ask_any(&request).await {
                 Err(failure) => retry.after(&SystemRuntime, failure).await?,
                 success => return success,
-            };
+            }
         }
     }
 

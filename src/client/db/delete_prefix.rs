@@ -2,7 +2,7 @@
 
 use super::{Db, Error};
 use crate::message::DatabaseId;
-use crate::ops::{PrefixDelete, invalid};
+use crate::ops::{PrefixDelete, Walk, invalid};
 
 /// The result of [`Db::delete_prefix`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -10,7 +10,7 @@ use crate::ops::{PrefixDelete, invalid};
 pub struct PrefixDeleted {
     /// The number of keys that were deleted.
     pub deleted: usize,
-    /// The number of keys that were left, because they belong to S3 buckets.
+    /// The number of keys that were listed but left, because they belong to S3 buckets. Most of a large bucket is not listed.
     pub skipped: usize,
 }
 
@@ -24,12 +24,10 @@ impl Db {
         }
 
         let mut total = PrefixDeleted::default();
-        let mut rest = Some(PrefixDelete::of(DatabaseId::DEFAULT, prefix.as_ref())?);
-        while let Some(position) = rest {
-            let page = position.page(&self.client).await?;
+        let mut walk = Walk::of(PrefixDelete::of(DatabaseId::DEFAULT, prefix.as_ref())?.scan);
+        while let Some(page) = walk.delete(&self.client).await? {
             total.deleted += page.deleted;
             total.skipped += page.skipped;
-            rest = page.next;
         }
         Ok(total)
     }

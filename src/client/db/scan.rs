@@ -4,7 +4,7 @@ use super::siblings::{to_bytes, whole_values};
 use super::{CausalContext, Db, Error, copy, timeout_ms};
 use crate::message::folders::Direction;
 use crate::message::{ETag, Found, Quorum};
-use crate::ops::{self, Comparison, Range, ScanError, check_no_object, invalid};
+use crate::ops::{self, Comparison, Range, Walk, check_no_object, invalid};
 use crate::vclock::Path;
 use bytes::Bytes;
 use serde::Serialize;
@@ -25,7 +25,8 @@ pub struct Scan {
     refusal: Option<String>,
     /// A key has its value only if the filter or the caller needs that.
     page: VecDeque<(Bytes, Option<Found>)>,
-    more: bool,
+    /// `None` until the first page is fetched, so that the options can still change.
+    walk: Option<Walk>,
 }
 
 /// A cursor over keys and their values, from [`Scan::values`] or [`Scan::entries`].
@@ -53,7 +54,7 @@ pub struct ScanEntry<T> {
 
 impl Scan {
     pub(super) fn new(db: &Db, prefix: Bytes) -> Self {
-        Scan { db: db.clone(), range: Range::of(ops::Scan::of(prefix)), refusal: None, page: VecDeque::new(), more: true }
+        Scan { db: db.clone(), range: Range::of(ops::Scan::of(prefix)), refusal: None, page: VecDeque::new(), walk: None }
     }
 
     /// Lists only the keys that sort after this one. That resumes an earlier scan.
@@ -130,21 +131,13 @@ impl Scan {
             return Err(invalid(reason).into());
         }
 
-        // An empty page need not be the last one.
-        while self.page.is_empty() && self.more {
-            let next = if needs_values {
-                let page = self.range.page(&self.db.client).await.map_err(scan_error)?;
-                self.page.extend(page.entries.into_iter().map(|(key, found)| (key, Some(found))));
-                page.next
+        let walk = self.walk.get_or_insert_with(|| Walk::of(self.range.scan.clone()));
+        while self.page.is_empty() && walk.rest.is_some() {
+            if needs_values {
+                let entries = walk.entries(&self.db.client, &self.range).await?;
+                self.page.extend(entries.into_iter().flatten().map(|(key, found)| (key, Some(found))));
             } else {
-                let page = self.range.scan.page(&self.db.client).await.map_err(scan_error)?;
-                self.page.extend(page.keys.into_iter().map(|key| (key, None)));
-                page.next
-            };
-
-            self.more = next.is_some();
-            if let Some(next) = next {
-                self.range.scan = next;
+                self.page.extend(walk.keys(&self.db.client).await?.into_iter().flatten().map(|key| (key, None)));
             }
         }
         Ok(())
@@ -169,12 +162,5 @@ impl<T> ScanEntries<T> {
         check_no_object(&found)?;
         let values = whole_values(&found, "")?.iter().map(to_bytes).map(self.decode).collect::<Result<_, _>>()?;
         Ok(Some(ScanEntry { key, values, etag: ETag::of(&found.dots, false), context: CausalContext(found.context) }))
-    }
-}
-
-fn scan_error(error: ScanError) -> Error {
-    match error {
-        ScanError::Failed(failure) => failure.into(),
-        ScanError::Stalled => Error::Protocol(error.to_string()),
     }
 }

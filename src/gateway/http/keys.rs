@@ -12,8 +12,8 @@ use super::transaction;
 use crate::auth::Action;
 use crate::gateway::json::KeyJson;
 use crate::limits::{KEY_BYTES_MAX, SCAN_PAGE_KEYS_MAX, VALUE_BYTES_MAX, scan_page_bytes, scan_working_bytes};
+use crate::message::DatabaseId;
 use crate::message::folders::Direction;
-use crate::message::{DatabaseId, Failure};
 use crate::ops::{DeletedPage, PrefixDelete, Range, Read, Scan};
 use crate::server::Class;
 use axum::extract::{Extension, Request};
@@ -86,7 +86,7 @@ async fn list_page(state: &AppState, query: &Query) -> HandlerResult {
     let scan = scan.between(key_parameter(query, "after")?, key_parameter(query, "before")?, direction);
 
     if !wants_values && filter.is_empty() {
-        let page = scan.page(state.backend()).await.map_err(Failure::from)?;
+        let page = scan.page(state.backend()).await?;
         let keys = page.keys.iter().map(|key| KeyJson::new(key)).collect();
         return Ok(json_response(
             StatusCode::OK,
@@ -97,7 +97,7 @@ async fn list_page(state: &AppState, query: &Query) -> HandlerResult {
     // The last value may take as much as the others together.
     let _memory = state.ledger().take(Class::Pages, scan_page_bytes(page_keys as usize) + 2 * VALUE_BYTES_MAX).await?;
     let range = Range { scan, filter, read, page_bytes: VALUE_BYTES_MAX };
-    let page = range.page(state.backend()).await.map_err(Failure::from)?;
+    let page = range.page(state.backend()).await?;
     let entries = page.entries.iter().map(|(key, found)| EntryResult::found(key, found, range.read.last_writer_wins));
     let listed = Listed {
         keys: page.entries.iter().map(|(key, _)| KeyJson::new(key)).collect(),
@@ -128,7 +128,7 @@ pub(super) async fn delete(Extension(state): Extension<AppState>, request: Reque
     let page =
         delete.page(state.backend()).await.map_err(|failure| transaction::problem(failure).next_if_unknown("repeat the request"));
     let DeletedPage { deleted, skipped, next } = page?;
-    Ok(json_response(StatusCode::OK, &Deleted { deleted, skipped, rest: Rest::of(next.map(|next| next.scan), &query) }))
+    Ok(json_response(StatusCode::OK, &Deleted { deleted, skipped, rest: Rest::of(next, &query) }))
 }
 
 fn reject_context(headers: &HeaderMap) -> Result<(), Problem> {

@@ -5,7 +5,7 @@
 
 use super::ledger::{Finding, State};
 use super::{Collector, Listed, PASSES_PER_LEASE, UsedChunks};
-use crate::broken::mutant;
+use crate::broken::{mutant, unless_mutant};
 use crate::message::key_group::KeyGroup;
 use crate::message::operation::Edit;
 use crate::message::{
@@ -14,13 +14,13 @@ use crate::message::{
 };
 use crate::object::backend::get;
 use crate::object::record::Record;
-use crate::object::{Backend, Settings};
+use crate::object::{ObjectBackend, Settings};
 use bytes::Bytes;
 use std::ops::Range;
 
 const DELETES_IN_FLIGHT_PER_OBJECT: usize = 16;
 
-impl<B: Backend> Collector<B> {
+impl<B: ObjectBackend> Collector<B> {
     /// `data` has the group's chunks and table pages. With `watches`, the peer reports the next change of the manifest.
     pub(super) async fn examine(&self, group: KeyGroup, data: Vec<Listed>, watches: bool) -> Finding {
         let id = group.id();
@@ -61,9 +61,8 @@ impl<B: Backend> Collector<B> {
         }
 
         let cached = self.layouts.borrow().get(&id).filter(|_| !is_home).cloned();
-        let mut used = if cached.is_some() { cached } else { self.used_chunks(id, &key).await };
-        mutant!(SiblingObjectIgnored, used = None);
-        let Some(used) = used else {
+        let used = if cached.is_some() { cached } else { self.used_chunks(id, &key).await };
+        let Some(used) = unless_mutant!(SiblingObjectIgnored, used, None) else {
             let is_retired = is_home && self.retire(id, key).await;
             return Finding { state: if is_retired { State::Retired } else { State::Unsure }, bytes: chunk_bytes(&data) };
         };
@@ -85,12 +84,11 @@ impl<B: Backend> Collector<B> {
     }
 
     /// Now and then, shortens a lease that a proposer granted while its clock was far ahead.
-    async fn cap_lease(&self, id: ObjectId, mut is_assembling: bool) {
-        mutant!(AssemblyCapped, is_assembling = false);
+    async fn cap_lease(&self, id: ObjectId, is_assembling: bool) {
         mutant!(LeaseUncapped, return);
         if self.passes.is_multiple_of(PASSES_PER_LEASE) {
             let Settings { lease_ms, upload_lifetime_ms, .. } = self.backend.settings();
-            let lease_ms = if is_assembling { upload_lifetime_ms } else { lease_ms };
+            let lease_ms = if unless_mutant!(AssemblyCapped, is_assembling, false) { upload_lifetime_ms } else { lease_ms };
             let too_long = KeyStep::new(id.record_key())
                 .when(Condition::ExpiresBefore(Expiry::Never))
                 .when(Condition::ExpiresAfter(Expiry::After(2 * lease_ms)));
@@ -132,7 +130,7 @@ impl<B: Backend> Collector<B> {
         let mut is_done = true;
         for group in chunks.chunks(DELETES_IN_FLIGHT_PER_OBJECT) {
             let calls: Vec<(B::Call, u64)> =
-                group.iter().map(|(key, bytes)| (self.backend.call(remove(key.clone())), *bytes)).collect();
+                group.iter().map(|(key, bytes)| (self.backend.start(remove(key.clone())), *bytes)).collect();
             for (call, bytes) in calls {
                 match call.await {
                     Reply::Written(_) => self.reclaimed_bytes.update(|reclaimed| reclaimed + bytes),
@@ -145,7 +143,7 @@ impl<B: Backend> Collector<B> {
 
     fn read(&self, key: Bytes) -> B::Call {
         self.reads.update(|reads| reads + 1);
-        self.backend.call(get(key, Quorum::Exactly(1)))
+        self.backend.start(get(key, Quorum::Exactly(1)))
     }
 }
 

@@ -6,7 +6,8 @@
 mod examine;
 mod ledger;
 
-use super::{Backend, ObjectUsage};
+use super::{ObjectBackend, ObjectUsage};
+use crate::backend::Runtime;
 use crate::base::concurrent::for_each_concurrent;
 use crate::broken::mutant;
 use crate::message::ObjectId;
@@ -18,6 +19,7 @@ use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::sync::Arc;
+use std::time::Duration;
 
 /// Passes per lease, if they are quick. Only one of them may start a walk.
 const PASSES_PER_LEASE: u64 = 24;
@@ -30,7 +32,7 @@ const WALK_KEYS_PER_PASS: usize = 256;
 /// The most objects that are examined at once. Their reads overlap, and their transactions share rounds.
 const OBJECTS_IN_FLIGHT_MAX: usize = 32;
 /// The wait for an idle partition's index to load, and the number of such waits.
-const LOAD_WAIT_MS: u64 = 50;
+const LOAD_WAIT: Duration = Duration::from_millis(50);
 const LOAD_WAITS_MAX: usize = 100;
 
 /// One peer's garbage collector.
@@ -55,7 +57,7 @@ type UsedChunks = Arc<[Range<u64>]>;
 /// An internal key, and its approximate size.
 type Listed = (Bytes, u64);
 
-impl<B: Backend> Collector<B> {
+impl<B: ObjectBackend> Collector<B> {
     /// Collects until the future is dropped, and reports after each pass.
     pub async fn run(backend: B, mut report: impl FnMut(ObjectUsage)) {
         let mut collector = Collector {
@@ -72,7 +74,8 @@ impl<B: Backend> Collector<B> {
         loop {
             let lease_ms = collector.backend.settings().lease_ms;
             let pause_ms = collector.reads.take() * PAUSE_MS_PER_READ;
-            collector.backend.sleep(pause_ms.clamp(lease_ms / PASSES_PER_LEASE, lease_ms * PAUSE_HALF_LEASES_MAX / 2)).await;
+            let pause_ms = pause_ms.clamp(lease_ms / PASSES_PER_LEASE, lease_ms * PAUSE_HALF_LEASES_MAX / 2);
+            collector.backend.runtime().sleep(Duration::from_millis(pause_ms)).await;
             report(collector.pass().await);
         }
     }
@@ -123,7 +126,7 @@ impl<B: Backend> Collector<B> {
                 ledger.make_due(*id);
             }
             // This runs on the peer's own thread.
-            self.backend.sleep(1).await;
+            self.backend.runtime().sleep(Duration::from_millis(1)).await;
         }
     }
 
@@ -185,7 +188,7 @@ impl<B: Backend> Collector<B> {
         for _ in 0..LOAD_WAITS_MAX {
             match list().await {
                 Some(page) => return Some(page),
-                None => self.backend.sleep(LOAD_WAIT_MS).await,
+                None => self.backend.runtime().sleep(LOAD_WAIT).await,
             }
         }
         None

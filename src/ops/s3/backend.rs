@@ -5,6 +5,7 @@ use crate::auth::Action;
 use crate::limits::S3_INLINE_BYTES_MAX;
 use crate::limits::s3::{PART_BYTES_MIN, RETRY_MS};
 use crate::message::{Failure, FailureKind};
+use crate::object::ObjectBackend;
 use crate::object::writer::ChunkWriter;
 use crate::ops::{Backend, Retry};
 use bytes::Bytes;
@@ -12,7 +13,7 @@ use std::time::Duration;
 
 /// A [`Backend`] with the rights of one user.
 pub trait S3Backend: Backend + Clone {
-    type Objects: crate::object::Backend;
+    type Objects: ObjectBackend;
 
     /// Fails unless the user may do this.
     fn authorize(&self, action: Action<'_>) -> Result<(), Failure>;
@@ -68,16 +69,14 @@ pub(super) async fn retry_read<T, F: Future<Output = Result<T, Failure>>>(
 }
 
 /// Repeats a write while it is refused for the moment, and so certainly has had no effect.
-pub(super) async fn retry_write<T, E: Into<Failure>, F: Future<Output = Result<T, E>>>(
+pub(super) async fn retry_write<T, F: Future<Output = Result<T, Failure>>>(
     backend: &impl Backend,
     write: impl Fn() -> F,
 ) -> Result<T, Error> {
-    let mut retry = Retry::for_up_to(Duration::from_millis(RETRY_MS));
+    let mut retry = Retry::inside_peer(backend, Duration::from_millis(RETRY_MS));
     loop {
-        match write().await.map_err(E::into) {
-            Err(failure) if matches!(failure.kind, FailureKind::Unavailable | FailureKind::Overloaded) => {
-                retry.after(backend.runtime(), failure).await?;
-            }
+        match write().await {
+            Err(failure) if failure.kind != FailureKind::Unknown => retry.after(backend.runtime(), failure).await?,
             result => return Ok(result?),
         }
     }

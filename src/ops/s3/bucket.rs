@@ -9,15 +9,15 @@
 //!   the write removes the mark. If the bucket is gone, the write is undone.
 
 use super::backend::{retry_read, retry_write};
-use super::list::Walk;
+use super::list::Names;
 use super::{Code, Configuration, Error, ListQuery, Policy, S3Backend, Sizes};
 use crate::auth::{Action, BUCKETS_ROOT, is_bucket_name};
 use crate::broken::{mutant, unless_mutant};
 use crate::limits::KEY_BYTES_MAX;
 use crate::limits::s3::{BUCKET_CACHE_MS, NAME_BYTES_MAX};
 use crate::message::{Body, Condition, ETag, Found, Typed, Value};
-use crate::object::Backend as _;
-use crate::ops::attempts::{Attempts, Backoff};
+use crate::object::ObjectBackend;
+use crate::ops::attempts::Attempts;
 use crate::ops::{Change, Consistency, Guard, Read, Runtime, Verdict, Write, WriteOptions};
 use bytes::Bytes;
 use std::cell::RefCell;
@@ -125,7 +125,7 @@ impl Buckets {
             }
         };
 
-        Walk { root: BUCKETS_ROOT.as_bytes(), suffix_bytes: 0, query }.run(&backend.unrestricted(), describe).await
+        Names { root: BUCKETS_ROOT.as_bytes(), suffix_bytes: 0, query }.run(&backend.unrestricted(), describe).await
     }
 
     async fn cached(&self, backend: &impl S3Backend, name: &str) -> Result<Option<Rc<Configuration>>, Error> {
@@ -265,7 +265,7 @@ impl<B: S3Backend> Bucket<B> {
 
         let mut query = ListQuery { limit: 1, ..ListQuery::default() };
         loop {
-            let listing = Walk { root: &self.key(b""), suffix_bytes: 0, query: &query }.run(&self.backend, &describe).await?;
+            let listing = Names { root: &self.key(b""), suffix_bytes: 0, query: &query }.run(&self.backend, &describe).await?;
             if let Some((name, ())) = listing.entries.first() {
                 return Ok(Some(name.clone()));
             }
@@ -277,7 +277,7 @@ impl<B: S3Backend> Bucket<B> {
 
     /// Applies a change that is safe to repeat. Returns the version that it wrote, if any.
     async fn update(&self, change: &dyn Fn(&mut Configuration)) -> Result<Option<ETag>, Error> {
-        let mut attempts = Attempts::new(UPDATE_ATTEMPTS, Backoff::ProportionalUpTo(CACHE_TIME));
+        let mut attempts = Attempts::proportional(UPDATE_ATTEMPTS, CACHE_TIME);
         // An unknown outcome takes precedence over later failures, which would imply that nothing was written.
         let mut unknown = None;
         while attempts.next(self.backend.runtime()).await {

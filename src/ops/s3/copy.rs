@@ -9,9 +9,9 @@ use super::{
 };
 use crate::message::operation::Edit;
 use crate::message::{Body, Condition, Expiry, KeyStep, Manifest, TransactionRequest};
-use crate::object::Backend as _;
-use crate::ops::Runtime;
-use crate::ops::attempts::{Attempts, Backoff};
+use crate::object::ObjectBackend;
+use crate::ops::attempts::Attempts;
+use crate::ops::{Backend, Runtime};
 use bytes::Bytes;
 use std::time::Duration;
 
@@ -130,5 +130,5 @@ impl<B: S3Backend> Bucket<B> {
 
 /// The attempts to read an object and write it back, while other requests write it too.
 pub(super) fn in_place_attempts() -> Attempts {
-    Attempts::new(IN_PLACE_ATTEMPTS, Backoff::ProportionalUpTo(PAUSE_MAX))
+    Attempts::proportional(IN_PLACE_ATTEMPTS, PAUSE_MAX)
 }

@@ -42,7 +42,7 @@ pub struct Summary {
 }
 
 /// Lists the keys below `root`, by the rest of their names.
-pub(super) struct Walk<'a> {
+pub(super) struct Names<'a> {
     pub root: &'a [u8],
     /// The length of the upload id that ends each name and `after`, or 0. Delimiters in it do not count.
     pub suffix_bytes: usize,
@@ -73,11 +73,11 @@ impl<B: S3Backend> Bucket<B> {
             Ok(Some(summary))
         };
 
-        Walk { root: &self.key(b""), suffix_bytes: 0, query }.run(&self.backend, describe).await
+        Names { root: &self.key(b""), suffix_bytes: 0, query }.run(&self.backend, describe).await
     }
 }
 
-impl Walk<'_> {
+impl Names<'_> {
     /// Lists a page. A name for which `describe` gives `None` is left out.
     pub async fn run<T>(
         &self,
@@ -126,7 +126,7 @@ impl Walk<'_> {
         loop {
             // One more than the limit shows whether the page is the last.
             scan.page_keys = SCAN_PAGE_KEYS_MAX.min(limit + 1 - entries.len()) as u32;
-            let page = retry_read(backend, || async { Ok(scan.folders(backend, delimiter.clone()).await?) }).await?;
+            let page = retry_read(backend, || scan.folders(backend, delimiter.clone())).await?;
 
             for key in &page.keys {
                 let name = key.slice(self.root.len()..);

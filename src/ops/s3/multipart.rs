@@ -5,7 +5,7 @@
 
 use super::backend::{retry_read, retry_write};
 use super::completion::etag_of;
-use super::list::Walk;
+use super::list::Names;
 use super::tags::Tagging;
 use super::write::check_length;
 use super::{
@@ -18,7 +18,7 @@ use crate::limits::OBJECT_PARTS_MAX;
 use crate::limits::s3::PAGE_ENTRIES_MAX;
 use crate::message::{Body, Expiry, Extent, Failure, KeyStep, Manifest, ObjectId, Typed};
 use crate::object::assembly::{Assembly, Table};
-use crate::object::{Backend, Download, Publication};
+use crate::object::{Download, ObjectBackend, Publication};
 use crate::ops::{Change, Runtime, Write, WriteOptions};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -81,7 +81,7 @@ impl UploadId {
     }
 
     /// Aborts the upload to `key` if it is in progress, whether or not its bucket exists. Checks no rights.
-    pub async fn abort(self, objects: impl Backend, key: Bytes) -> Result<(), Failure> {
+    pub async fn abort(self, objects: impl ObjectBackend, key: Bytes) -> Result<(), Failure> {
         Assembly::of(objects, key, self.object).abort().await?;
         Ok(())
     }
@@ -194,7 +194,7 @@ impl<B: S3Backend> Bucket<B> {
         query: &ListQuery,
         describe: impl AsyncFn(&Bytes) -> Result<Option<()>, Error>,
     ) -> Result<Listing<()>, Error> {
-        Walk { root: &self.listed_key(b""), suffix_bytes: SUFFIX_BYTES, query }.run(&self.backend.unrestricted(), describe).await
+        Names { root: &self.listed_key(b""), suffix_bytes: SUFFIX_BYTES, query }.run(&self.backend.unrestricted(), describe).await
     }
 
     /// The key of an entry of [`Bucket::list_uploads`].

@@ -10,7 +10,7 @@ use crate::broken::mutant;
 use crate::limits::s3::PUT_BYTES_MAX;
 use crate::message::operation::Edit;
 use crate::message::{Body, Condition, ETag, Expiry, KeyStep, TransactionRequest};
-use crate::object::{Backend as _, Publication, Upload};
+use crate::object::{ObjectBackend, Publication, Upload};
 use crate::ops::{Consistency, Runtime};
 use bytes::Bytes;
 

@@ -244,6 +244,5 @@ impl Updates {
 
 /// True if an owner has written nothing, for a reason that may not hold at another.
 fn is_returned(answer: &Answer) -> bool {
-    let Answer::Failed(failure) = answer else { return false };
-    matches!(failure.kind, FailureKind::Unavailable | FailureKind::Storage | FailureKind::OutOfMemory)
+    matches!(answer, Answer::Failed(failure) if failure.kind.may_be_local())
 }

@@ -1,28 +1,28 @@
 //! Connects the object layer to the driver.
 
 use super::Objects;
+use crate::abandonment::SharedRequester;
 use crate::message::key_group::{KeyGroup, ObjectChanges};
 use crate::message::{Failure, InternalKey, ObjectId, Reply, Request, TransactionRequest, TransactionResult};
-use crate::object::{Backend, Collector, ObjectUsage, Settings};
+use crate::object::{Collector, ObjectBackend, ObjectUsage, Settings};
+use crate::ops::Backend;
 use crate::peer::Call;
 use crate::ring::PartitionId;
 use crate::server::driver::{NATIVE, SharedDriver};
 use crate::server::port::{Completion, LaneId, Port, Query, Ticket, Work};
 use crate::server::requester::current_requester;
+use crate::system::SystemRuntime;
 use bytes::Bytes;
 use std::future::poll_fn;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
-use std::time::Duration;
-use tokio::time::Instant;
 
 /// The privileged client of the local peer.
 #[derive(Clone, Debug)]
 pub struct PeerBackend {
     pub(super) port: Arc<Port>,
     settings: Settings,
-    started: Instant,
 }
 
 /// A request of the object layer. Dropping it cancels a chunk that is still waiting for its window.
@@ -42,7 +42,7 @@ impl Future for ObjectCall {
 
 impl PeerBackend {
     pub(super) fn new(port: Arc<Port>, settings: Settings) -> PeerBackend {
-        PeerBackend { port, settings, started: Instant::now() }
+        PeerBackend { port, settings }
     }
 
     /// Fails if the peer takes no new work.
@@ -52,9 +52,30 @@ impl PeerBackend {
 }
 
 impl Backend for PeerBackend {
+    type Runtime = SystemRuntime;
+
+    fn call(&self, request: Request) -> impl Future<Output = Reply> {
+        self.start(request)
+    }
+
+    fn transact(&self, transaction: TransactionRequest) -> impl Future<Output = TransactionResult> {
+        let mut ticket = self.port.submit(LaneId::DEFAULT, NATIVE, Work::Objects(Box::new(Call::Transaction(transaction))));
+        poll_fn(move |context| ticket.poll(context).map(|completion| completion.into_transaction_reply(true)))
+    }
+
+    fn requester(&self) -> Option<SharedRequester> {
+        current_requester()
+    }
+
+    fn runtime(&self) -> &SystemRuntime {
+        &SystemRuntime
+    }
+}
+
+impl ObjectBackend for PeerBackend {
     type Call = ObjectCall;
 
-    fn call(&self, request: Request) -> ObjectCall {
+    fn start(&self, request: Request) -> ObjectCall {
         let is_write = !matches!(request, Request::Read(_));
         let is_chunk = |key: &[u8]| matches!(InternalKey::parse(key), Some(InternalKey::Chunk(..)));
         let lane = match &request {
@@ -64,15 +85,6 @@ impl Backend for PeerBackend {
         };
         let ticket = self.port.submit(lane, NATIVE, Work::Objects(Box::new(Call::Request(request))));
         ObjectCall { ticket: ticket.into_owned(self.port.clone()), is_write }
-    }
-
-    fn transact(&self, transaction: TransactionRequest) -> impl Future<Output = TransactionResult> {
-        let mut ticket = self.port.submit(LaneId::DEFAULT, NATIVE, Work::Objects(Box::new(Call::Transaction(transaction))));
-        poll_fn(move |context| ticket.poll(context).map(|completion| completion.into_transaction_reply(true)))
-    }
-
-    fn is_abandoned(&self) -> bool {
-        current_requester().is_some_and(|requester| requester.has_given_up())
     }
 
     async fn partitions_to_collect(&self) -> Vec<(PartitionId, bool)> {
@@ -93,14 +105,6 @@ impl Backend for PeerBackend {
 
     async fn exchange_changes(&self, retired: Vec<ObjectId>) -> ObjectChanges {
         self.port.query(|responder| Query::ObjectChanges(retired, responder)).await.unwrap_or_default()
-    }
-
-    fn sleep(&self, ms: u64) -> impl Future<Output = ()> {
-        tokio::time::sleep(Duration::from_millis(ms))
-    }
-
-    fn now_ms(&self) -> u64 {
-        self.started.elapsed().as_millis() as u64
     }
 
     fn random(&self) -> u128 {

@@ -5,24 +5,56 @@ use crate::world::tasks::{Promise, Task};
 use bytes::Bytes;
 use henge::message::ObjectId;
 use henge::unstable::message::{KeyGroup, ObjectChanges, Reply, Request, TransactionRequest, TransactionResult};
-use henge::unstable::object::{Backend, Settings};
+use henge::unstable::object::{ObjectBackend, Settings};
+use henge::unstable::ops::{Backend, Runtime};
 use henge::unstable::peer::{Event as PeerEvent, Origin, Peer};
 use henge::unstable::ring::PartitionId;
+use std::time::Duration;
 
+/// It names no requester, since the simulated clients of objects stall, but never give a stream up.
 impl Backend for Task {
-    type Call = Promise<Reply>;
+    type Runtime = Task;
 
-    fn call(&self, request: Request) -> Promise<Reply> {
-        self.send(Origin::OBJECTS_CLIENT, Call::Frontend(FrontendCall::Request(request)), Response::into_reply)
+    fn call(&self, request: Request) -> impl Future<Output = Reply> {
+        self.start(request)
     }
 
     fn transact(&self, transaction: TransactionRequest) -> impl Future<Output = TransactionResult> {
         self.send(Origin::OBJECTS_CLIENT, Call::Frontend(FrontendCall::Transaction(transaction)), Response::into_transaction_result)
     }
 
-    /// The simulated clients of objects stall, but never give a stream up.
-    fn is_abandoned(&self) -> bool {
-        false
+    fn runtime(&self) -> &Task {
+        self
+    }
+}
+
+impl Runtime for Task {
+    fn wall_ms(&self) -> u64 {
+        self.now().wall_ms
+    }
+
+    fn monotonic(&self) -> Duration {
+        Duration::from_millis(self.now().monotonic_ms)
+    }
+
+    fn sleep(&self, duration: Duration) -> impl Future<Output = ()> {
+        self.wait(duration.as_micros() as u64)
+    }
+
+    fn yield_now(&self) -> impl Future<Output = ()> {
+        self.query(|_| ())
+    }
+
+    fn random_fraction(&self) -> f64 {
+        self.rng().unit()
+    }
+}
+
+impl ObjectBackend for Task {
+    type Call = Promise<Reply>;
+
+    fn start(&self, request: Request) -> Promise<Reply> {
+        self.send(Origin::OBJECTS_CLIENT, Call::Frontend(FrontendCall::Request(request)), Response::into_reply)
     }
 
     fn partitions_to_collect(&self) -> impl Future<Output = Vec<(PartitionId, bool)>> {
@@ -50,14 +82,6 @@ impl Backend for Task {
     fn exchange_changes(&self, retired: Vec<ObjectId>) -> impl Future<Output = ObjectChanges> {
         let n = self.node;
         self.query(move |world| world.nodes[n].peer.as_mut().map(|peer| peer.exchange_object_changes(retired)).unwrap_or_default())
-    }
-
-    fn sleep(&self, ms: u64) -> impl Future<Output = ()> {
-        self.wait(ms * 1_000)
-    }
-
-    fn now_ms(&self) -> u64 {
-        self.now().monotonic_ms
     }
 
     fn random(&self) -> u128 {

@@ -130,11 +130,11 @@ impl Backend for Frontend {
 
 impl Runtime for Frontend {
     fn wall_ms(&self) -> u64 {
-        self.task.now().wall_ms
+        self.task.wall_ms()
     }
 
     fn monotonic(&self) -> Duration {
-        Duration::from_millis(self.task.now().monotonic_ms)
+        self.task.monotonic()
     }
 
     fn sleep(&self, duration: Duration) -> impl Future<Output = ()> {
@@ -143,11 +143,11 @@ impl Runtime for Frontend {
     }
 
     fn yield_now(&self) -> impl Future<Output = ()> {
-        self.task.query(|_| ())
+        self.task.yield_now()
     }
 
     fn random_fraction(&self) -> f64 {
-        self.task.rng().unit()
+        self.task.random_fraction()
     }
 }
 

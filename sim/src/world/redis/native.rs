@@ -8,7 +8,7 @@ use bytes::Bytes;
 use henge::message::{Body, Condition, Expiry, Failure, FailureKind, Found, Get, Quorum, Value};
 use henge::unstable::message::Reply;
 use henge::unstable::ops::{
-    Change, Guard, Lookup, Patch, PatchError, Read, RenewalError, Scan, ScanError, Swap, Verdict, Write, WriteOptions,
+    Change, Guard, Lookup, Patch, PatchError, Read, RenewalError, Scan, Swap, Verdict, Walk, Write, WriteOptions,
 };
 use henge::unstable::redis::Response;
 use henge::unstable::vclock::Path;
@@ -83,12 +83,11 @@ pub(super) async fn read_element(frontend: &Frontend, key: &str) -> Result<Respo
 }
 
 /// Lists the keys with a prefix, in pages of this size.
-pub(super) async fn scan(frontend: &Frontend, prefix: &str, page_keys: u32) -> Result<Vec<String>, ScanError> {
-    let (mut keys, mut next) = (Vec::new(), Some(Scan { page_keys, ..Scan::of(bytes(prefix)) }));
-    while let Some(scan) = next {
-        let page = scan.page(frontend).await?;
-        keys.extend(page.keys.iter().map(|key| String::from_utf8_lossy(key).into_owned()));
-        next = page.next;
+pub(super) async fn scan(frontend: &Frontend, prefix: &str, page_keys: u32) -> Result<Vec<String>, Failure> {
+    let mut walk = Walk::of(Scan { page_keys, ..Scan::of(bytes(prefix)) });
+    let mut keys = Vec::new();
+    while let Some(page) = walk.keys(frontend).await? {
+        keys.extend(page.iter().map(|key| String::from_utf8_lossy(key).into_owned()));
     }
     Ok(keys)
 }

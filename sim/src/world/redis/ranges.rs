@@ -7,7 +7,7 @@ use crate::world::tasks::Task;
 use bytes::Bytes;
 use henge::message::{Body, Failure, Value};
 use henge::unstable::message::{Direction, Reply};
-use henge::unstable::ops::{Change, Filter, PrefixDelete, Range, Scan, Write, WriteOptions};
+use henge::unstable::ops::{Change, Filter, Range, Scan, Walk, Write, WriteOptions};
 use std::collections::BTreeSet;
 
 /// Order `n` has the key `n` under the prefix, and the document `{"n":n}`.
@@ -110,25 +110,22 @@ async fn write_all(frontend: &Frontend, keys: impl IntoIterator<Item = String>) 
 }
 
 /// The keys and values of all pages.
-pub(crate) async fn entries_of(frontend: &Frontend, mut range: Range) -> Result<Vec<(String, Option<Value>)>, Failure> {
+pub(crate) async fn entries_of(frontend: &Frontend, range: Range) -> Result<Vec<(String, Option<Value>)>, Failure> {
     let mut entries = Vec::new();
-    loop {
-        let page = range.page(frontend).await?;
-        entries.extend(page.entries.into_iter().map(|(key, found)| (String::from_utf8_lossy(&key).into_owned(), found.value)));
-        let Some(next) = page.next else { return Ok(entries) };
-        range.scan = next;
+    let mut walk = Walk::of(range.scan.clone());
+    while let Some(page) = walk.entries(frontend, &range).await? {
+        entries.extend(page.into_iter().map(|(key, found)| (String::from_utf8_lossy(&key).into_owned(), found.value)));
     }
+    Ok(entries)
 }
 
 /// Returns the numbers of deleted and skipped keys.
 pub(crate) async fn delete_prefix(frontend: &Frontend, prefix: &str, page_keys: u32) -> Result<(usize, usize), Failure> {
-    let mut rest = Some(PrefixDelete { scan: Scan { page_keys, ..Scan::of(prefix.to_string().into()) } });
+    let mut walk = Walk::of(Scan { page_keys, ..Scan::of(prefix.to_string().into()) });
     let (mut deleted, mut skipped) = (0, 0);
-    while let Some(position) = rest {
-        let page = position.page(frontend).await?;
+    while let Some(page) = walk.delete(frontend).await? {
         deleted += page.deleted;
         skipped += page.skipped;
-        rest = page.next;
     }
     Ok((deleted, skipped))
 }

@@ -1,7 +1,6 @@
 //! Lists the selected names that henge has in a database, page by page and without their values.
 
 use super::selection::Selection;
-use crate::auth::BucketKey;
 use crate::cli::clock::RemoteClock;
 use crate::cli::patience::Patience;
 use crate::cli::serial_keys::SerialReader;
@@ -9,12 +8,11 @@ use crate::client::Client;
 use crate::limits::SCAN_PAGE_KEYS_MAX;
 use crate::message::browse::KeySearch;
 use crate::message::{DatabaseId, Failure, Quorum, key_name};
-use crate::ops::Scan;
-use crate::ops::buckets::bucket_exists;
+use crate::ops::buckets::ExistingBuckets;
 use crate::ops::journal::Journal;
+use crate::ops::{Scan, Walk};
 use crate::serial::Dataset;
 use bytes::Bytes;
-use std::collections::BTreeSet;
 use std::time::Duration;
 
 /// How long the peers may fail to list a serial database, before its journal is tried.
@@ -41,7 +39,7 @@ pub(super) struct Listing<'a> {
 }
 
 enum Cursor<'a> {
-    Sharded(Scan),
+    Sharded(Box<Walk>),
     SerialStart,
     /// A position in a peer's copy of a serial database.
     Peer(Box<SerialReader<'a>>, u64),
@@ -54,7 +52,8 @@ impl Lister {
         let cursor = if self.is_serial {
             Cursor::SerialStart
         } else {
-            Cursor::Sharded(Scan { r: self.r, ..Scan::of(database.key(self.selection.prefix())) })
+            let scan = Scan { r: self.r, ..Scan::of(database.key(self.selection.prefix())) };
+            Cursor::Sharded(Box::new(Walk::retrying(scan, self.patience.retries())))
         };
         Listing { lister: self, database, cursor: Some(cursor) }
     }
@@ -65,13 +64,8 @@ impl Lister {
             return Ok(names.to_vec());
         }
 
-        let mut buckets = BTreeSet::new();
-        for folder in BTreeSet::from_iter(names.iter().filter_map(|name| BucketKey::of(name)).map(|key| key.bucket)) {
-            if self.patience.retry(|| bucket_exists(&self.client, folder, 0)).await? {
-                buckets.insert(folder);
-            }
-        }
-        Ok(names.iter().filter(|name| BucketKey::of(name).is_none_or(|key| !buckets.contains(key.bucket))).cloned().collect())
+        let buckets = self.patience.retry(|| ExistingBuckets::of(&self.client, names, 0)).await?;
+        Ok(names.iter().filter(|name| buckets.member(name).is_none()).cloned().collect())
     }
 }
 
@@ -79,7 +73,7 @@ impl<'a> Listing<'a> {
     /// The next page, which may be empty. `None` at the end, and after a failure.
     pub async fn next_page(&mut self) -> Option<Result<Vec<Bytes>, Failure>> {
         let mut page = match self.cursor.take()? {
-            Cursor::Sharded(scan) => self.scan(scan).await,
+            Cursor::Sharded(walk) => self.scan(walk).await,
             Cursor::SerialStart => self.start_serial().await,
             Cursor::Peer(reader, position) => self.browse(reader, position).await,
             Cursor::Journal(copy, index) => Ok(self.read_copy(copy, index)),
@@ -90,11 +84,10 @@ impl<'a> Listing<'a> {
         Some(page)
     }
 
-    async fn scan(&mut self, scan: Scan) -> Result<Vec<Bytes>, Failure> {
-        let lister = self.lister;
-        let page = lister.patience.retry(|| async { scan.page(&lister.client).await.map_err(Failure::from) }).await?;
-        self.cursor = page.next.map(Cursor::Sharded);
-        Ok(page.keys.iter().map(|key| key.slice_ref(key_name(key))).collect())
+    async fn scan(&mut self, mut walk: Box<Walk>) -> Result<Vec<Bytes>, Failure> {
+        let keys = walk.keys(&self.lister.client).await?.unwrap_or_default();
+        self.cursor = walk.rest.is_some().then_some(Cursor::Sharded(walk));
+        Ok(keys.iter().map(|key| key.slice_ref(key_name(key))).collect())
     }
 
     async fn start_serial(&mut self) -> Result<Vec<Bytes>, Failure> {

@@ -16,7 +16,7 @@ use super::workspace::Lookups;
 use crate::broken::{mutant, unless_mutant};
 use crate::limits::{RESP_EXEC_ATTEMPTS_MAX, RESP_EXEC_PAUSE_MS_MAX};
 use crate::message::{Condition, Detail, ETag, Failure, FailureKind, KeyResult, KeyStep, StepWrite, TransactionRequest, ValueType};
-use crate::ops::attempts::{Attempts, Backoff};
+use crate::ops::attempts::Attempts;
 use crate::ops::redis::backend::RedisBackend;
 use crate::ops::redis::error::ErrorCode;
 use crate::ops::redis::response::Response;
@@ -127,7 +127,7 @@ pub(crate) async fn run<B: RedisBackend, T>(
     Plan { keys, sample, watched, mut may_guard_types, attempts_max }: Plan<'_>,
     program: impl AsyncFn(&Rc<Database<B>>, &StagingArea) -> T,
 ) -> Result<T, NotRun> {
-    let mut attempts = Attempts::new(attempts_max, Backoff::UpTo(Duration::from_millis(RESP_EXEC_PAUSE_MS_MAX)));
+    let mut attempts = Attempts::new(attempts_max, Duration::from_millis(RESP_EXEC_PAUSE_MS_MAX));
     let mut unconfirmed = match keys {
         [key] if db.is_exclusive() && sample == Part::whole_sample() && watched.is_empty() => read_one_replica(db, key).await,
         _ => None,

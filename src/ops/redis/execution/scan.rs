@@ -15,7 +15,7 @@ use crate::ops::redis::backend::RedisBackend;
 use crate::ops::redis::error::ErrorCode;
 use crate::ops::redis::inquiry::message::{Answer, Question};
 use crate::ops::redis::response::Response;
-use crate::ops::{Backend, Lookup, Page, Part, Read, Runtime, Scan};
+use crate::ops::{Backend, Lookup, Page, Part, Read, Runtime, Scan, Walk};
 use crate::vclock::{PageRequest, member_position};
 use bytes::Bytes;
 use std::ops::ControlFlow;
@@ -91,14 +91,18 @@ impl<B: RedisBackend> Database<B> {
 
     /// Reads a page of the sharded port without the keys of S3 buckets, unless the scan starts inside one. Clients that clear a
     /// cache delete whatever they have listed.
-    async fn visible_page(&self, scan: &Scan) -> Result<Page, Response> {
-        let page = self.fetch_page(scan).await?;
+    async fn visible_page(&self, scan: &Scan) -> Result<Page, Failure> {
+        let page = Scan { r: self.quorums.r, ..scan.clone() }.page(&*self.backend).await?;
         if is_s3_prefix(&scan.prefix) {
             return Ok(page);
         }
 
         let buckets = Box::pin(ExistingBuckets::tested_by(&page.keys, |name| self.is_bucket(name))).await?;
         Ok(buckets.remove_from(page))
+    }
+
+    async fn visible_keys(&self, walk: &mut Walk) -> Result<Option<Vec<Bytes>>, Failure> {
+        walk.step(&*self.backend, |scan| async move { self.visible_page(&scan).await.map(|page| (page.keys, page.next)) }).await
     }
 
     /// Reads the bucket's key with the quorum of a scan, so that a listing needs no more peers than that. A token that may not
@@ -113,12 +117,6 @@ impl<B: RedisBackend> Database<B> {
         Ok(matches!(read.send(&*self.backend).await?, Lookup::Found(_)))
     }
 
-    /// Reads a page of the sharded port.
-    pub(crate) async fn fetch_page(&self, scan: &Scan) -> Result<Page, Response> {
-        let scan = Scan { r: self.quorums.r, ..scan.clone() };
-        Ok(scan.page(&*self.backend).await.map_err(Failure::from)?)
-    }
-
     /// The number of keys. The sharded port counts up to `RESP_COUNTED_KEYS_MAX`, and beyond that adds up the partitions' sizes.
     pub(crate) async fn count_keys(&self) -> Result<usize, Response> {
         if let Some(mut workspace) = self.workspace() {
@@ -129,12 +127,14 @@ impl<B: RedisBackend> Database<B> {
         }
 
         let mut count = 0;
-        let mut scan = Scan::of(self.selected.key(b""));
-        while count <= RESP_COUNTED_KEYS_MAX {
-            let page = self.visible_page(&scan).await?;
-            count += page.keys.len();
-            let Some(next) = page.next else { return Ok(count) };
-            scan = next;
+        let mut walk = Walk::of(Scan::of(self.selected.key(b"")));
+        while count <= RESP_COUNTED_KEYS_MAX
+            && let Some(keys) = self.visible_keys(&mut walk).await?
+        {
+            count += keys.len();
+        }
+        if walk.rest.is_none() {
+            return Ok(count);
         }
 
         let unavailable = || ErrorCode::Unavailable.reply("no owner of some partitions has reported its number of keys; try again");
@@ -157,11 +157,11 @@ impl<B: RedisBackend> Database<B> {
         let start = self.backend.sample_key(self.selected, self.runtime().random_fraction()).await;
         let mut window: Vec<Bytes> = Vec::new();
         for after in start.into_iter().chain([Bytes::new()]) {
-            let mut next = Some(Scan { after, page_keys: WINDOW_KEYS as u32, ..Scan::of(self.selected.key(b"")) });
-            while let Some(scan) = next.filter(|_| window.len() < WINDOW_KEYS) {
-                let page = self.visible_page(&scan).await?;
-                window.extend(page.keys);
-                next = page.next;
+            let mut walk = Walk::of(Scan { after, ..scan_of(self.selected, b"", WINDOW_KEYS) });
+            while window.len() < WINDOW_KEYS
+                && let Some(keys) = self.visible_keys(&mut walk).await?
+            {
+                window.extend(keys);
             }
         }
 

@@ -2,6 +2,7 @@
 
 use super::SerialUsage;
 use super::inbox::Inbox;
+use crate::base::backoff::Backoff;
 use crate::broken::mutant;
 use crate::message::journal_key::JournalKey;
 use crate::message::lock::LockMode;
@@ -16,8 +17,7 @@ use std::cell::Cell;
 use std::time::Duration;
 
 /// The writers get a turn after each pause. The next pause is twice as long, if memory is still short.
-const PAUSE_MIN: Duration = Duration::from_millis(30);
-const PAUSE_MAX: Duration = Duration::from_millis(500);
+const BACKOFF: Backoff = Backoff::from_millis(30, 500);
 
 /// The input of the compactor.
 #[derive(Default)]
@@ -41,7 +41,7 @@ struct Throttle<'a, B: RedisBackend> {
     engine: &'a Engine,
     /// The lock of the head, and the monotonic time at which to release it.
     pause: Option<(Locked<B>, Duration)>,
-    next_pause: Duration,
+    pauses: u32,
 }
 
 pub(super) async fn compact(journal: Journal<'_, impl RedisBackend>, usage: &SerialUsage, engine: &Engine, copies: &Offers) {
@@ -52,7 +52,7 @@ pub(super) async fn compact(journal: Journal<'_, impl RedisBackend>, usage: &Ser
         copies.is_busy.set(true);
 
         let Offer { copy, damaged_snapshot } = copies.inbox.take();
-        let mut throttle = Throttle { journal, usage, engine, pause: None, next_pause: PAUSE_MIN };
+        let mut throttle = Throttle { journal, usage, engine, pause: None, pauses: 0 };
         if let Err(failure) = compactor.step(&journal, copy, damaged_snapshot, async |bytes| throttle.on_part(bytes).await).await {
             tracing::debug!(db = %journal.database, %failure, "a journal was not compacted; trying again");
         }
@@ -69,14 +69,14 @@ impl<B: RedisBackend> Throttle<'_, B> {
 
         self.pause.take_if(|(_, end)| !is_short || backend.runtime().monotonic() >= *end);
         if !is_short {
-            self.next_pause = PAUSE_MIN;
+            self.pauses = 0;
         } else if self.pause.is_none() {
             let db = Database::new(backend.clone(), self.engine.listener.clone());
             let mut lock =
-                db.lock_for_work([JournalKey::Head.of(database)], LockMode::Exclusive, PAUSE_MAX.as_millis() as u32).await;
+                db.lock_for_work([JournalKey::Head.of(database)], LockMode::Exclusive, BACKOFF.max.as_millis() as u32).await;
             lock.count_commands(0);
-            self.pause = Some((lock, backend.runtime().monotonic() + self.next_pause));
-            self.next_pause = PAUSE_MAX.min(2 * self.next_pause);
+            self.pause = Some((lock, backend.runtime().monotonic() + BACKOFF.pause(self.pauses)));
+            self.pauses += 1;
         }
     }
 }

@@ -1,7 +1,7 @@
 //! A connection's part of FUNCTION: it reads and swaps the stored libraries, and asks a sequencer for all that needs Lua.
 
 use crate::auth::{Action, Rights};
-use crate::ops::attempts::{Attempts, Backoff};
+use crate::ops::attempts::Attempts;
 use crate::ops::libraries::{self, Libraries, LibrariesVersion};
 use crate::ops::redis::backend::RedisBackend;
 use crate::ops::redis::error::ErrorCode;
@@ -71,7 +71,7 @@ pub(super) async fn manage<B: RedisBackend>(client: &SerialClient, db: &Rc<Datab
     // A function runs with the rights of its caller, who may be anyone.
     backend.authorize(Action::Unlimited(Rights::Write))?;
 
-    let mut attempts = Attempts::new(ATTEMPTS_MAX, Backoff::UpTo(PAUSE_MAX));
+    let mut attempts = Attempts::new(ATTEMPTS_MAX, PAUSE_MAX);
     while attempts.next(backend.runtime()).await {
         if let Some(Proposal { base, changed, reply }) = propose(client, db, &subcommand, args).await?
             && libraries::swap(backend, &base, &changed).await?

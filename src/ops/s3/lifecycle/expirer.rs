@@ -4,7 +4,7 @@ use super::{Lifecycle, PageReport, Pass, checked_time, day_of};
 use crate::broken::mutant;
 use crate::limits::s3::{LIFECYCLE_TAKEOVER_MS, PAGE_ENTRIES_MAX};
 use crate::message::{ETag, Reply, Request, ViewState};
-use crate::object::Backend as _;
+use crate::object::ObjectBackend;
 use crate::ops::Runtime;
 use crate::ops::s3::{Buckets, Code, Configuration, Error, ListQuery, S3Backend};
 use crate::ring::MemberId;

@@ -6,7 +6,7 @@ use crate::broken::{mutant, unless_mutant};
 use crate::limits::s3::{LIFECYCLE_BATCH_OBJECTS, LIFECYCLE_PAUSE_MS_MIN, PAGE_ENTRIES_MAX, PAGE_MS_MAX};
 use crate::message::operation::Edit;
 use crate::message::{Condition, KeyStep, TransactionRequest};
-use crate::ops::s3::list::Walk;
+use crate::ops::s3::list::Names;
 use crate::ops::s3::{Bucket, Code, Configuration, Error, ListQuery, Object, S3Backend, UploadId};
 use crate::ops::{Consistency, Runtime};
 use crate::vclock::CheckedTime;
@@ -41,7 +41,7 @@ impl<B: S3Backend> Bucket<B> {
         let listing = match stage {
             Stage::Objects { prefix } => {
                 let query = ListQuery { prefix: prefix.to_string().into(), ..query };
-                Walk { root: &self.key(b""), suffix_bytes: 0, query: &query }.run(&self.backend, async |_| Ok(Some(()))).await?
+                Names { root: &self.key(b""), suffix_bytes: 0, query: &query }.run(&self.backend, async |_| Ok(Some(()))).await?
             }
             Stage::Uploads => self.walk_uploads(&query, async |_| Ok(Some(()))).await?,
         };

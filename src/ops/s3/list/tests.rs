@@ -37,8 +37,9 @@ fn keys(names: impl IntoIterator<Item = Vec<u8>>) -> Keys {
 }
 
 fn page(keys: &Keys, query: &ListQuery) -> Listing<()> {
-    let walk = Walk { root: b"b/", suffix_bytes: 0, query };
-    let Poll::Ready(listing) = std::pin::pin!(walk.run(keys, async |_| Ok(Some(())))).poll(&mut Context::from_waker(Waker::noop()))
+    let names = Names { root: b"b/", suffix_bytes: 0, query };
+    let Poll::Ready(listing) =
+        std::pin::pin!(names.run(keys, async |_| Ok(Some(())))).poll(&mut Context::from_waker(Waker::noop()))
     else {
         unreachable!()
     };

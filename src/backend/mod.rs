@@ -1,4 +1,10 @@
-//! The interface between the operations and whatever runs them.
+//! The interface between the asynchronous layers, `object` and `ops`, and whatever runs them: a peer, a client or the simulator.
+
+#![forbid(clippy::disallowed_methods, clippy::disallowed_types)]
+
+mod retry;
+
+pub(crate) use retry::{Observer, Retry, is_transient};
 
 use crate::abandonment::SharedRequester;
 use crate::message::{Failure, FailureKind, Reply, Request, TransactionRequest, TransactionResult};
