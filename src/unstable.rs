@@ -289,11 +289,7 @@ pub mod cli {
     pub use crate::cli::redis_reply::count_replies;
 
     pub mod load_input {
-        pub use crate::cli::load_input::{Content, Entry, InputError, Options, Reader};
-    }
-
-    pub mod load_lines {
-        pub use crate::cli::load_lines::parse_line;
+        pub use crate::cli::load_input::{Content, Entry, InputError, Options, Reader, parse_record};
     }
 }
 

@@ -235,39 +235,33 @@ async fn a_table_with_repeated_keys_loads_verifies_and_exports() {
 }
 
 #[tokio::test]
-async fn the_advice_for_a_dump_in_base64_loads_its_values_decoded() {
+async fn the_manuals_recipes_load_dumps_decoded_and_refuse_leased_keys() {
     if !tools::available("jq", &["--version"]) {
         return;
     }
     let cluster = Cluster::formed("import-dumps", 1).await;
     let consul = r#"[{"key": "app/", "flags": 0, "value": ""}, {"key": "app/port", "flags": 0, "value": "ODA4MA=="}]"#;
-    let consul_api = r#"[{"Key": "app/", "Flags": 0, "Value": null, "ModifyIndex": 1},
-        {"Key": "app/port", "Flags": 0, "Value": "ODA4MA==", "ModifyIndex": 2}]"#;
-    let etcd_records = [
-        r#"{"key": "YXBwLw==", "create_revision": 2, "mod_revision": 2}"#,
-        r#"{"key": "YXBwL3BvcnQ=", "create_revision": 3, "mod_revision": 3, "value": "ODA4MA=="}"#,
-    ];
-    let etcd = format!(r#"{{"header": {{"revision": 3}}, "kvs": [{}], "count": 2}}"#, etcd_records.join(","));
+    let etcd = r#"{"header": {"revision": 4}, "count": 3, "kvs": [
+        {"key": "YXBwLw==", "create_revision": 2, "mod_revision": 2},
+        {"key": "YXBwL2xvY2s=", "create_revision": 3, "mod_revision": 3, "value": "MQ==", "lease": 7587},
+        {"key": "YXBwL3BvcnQ=", "create_revision": 4, "mod_revision": 4, "value": "ODA4MA=="}]}"#;
 
-    for (dump, flags, code) in [
-        (consul, "--key key", 0),
-        (consul, "", 4),
-        (consul_api, "--key Key", 0),
-        (&etcd, "", 4),
-        (&etcd, "--key key", 4),
-        (&etcd_records.join("\n"), "--key key", 0),
-    ] {
+    let manual = include_str!("../docs/use/import-export.md");
+    for (program, dump, code, messages) in [("consul kv", consul, 0, &[][..]), ("etcdctl get", etcd, 4, &["line 2", "lease 7587"])]
+    {
         save(&cluster, "FILE", dump);
-        let output = shell(&cluster, &format!("henge put app/ old; henge put app/port old; henge load FILE {flags}")).await;
-        assert_eq!(output.code, Some(code), "{output:?}");
+        let refused = shell(&cluster, "henge put app/ old; henge put app/port old; henge load FILE").await;
+        assert_eq!(refused.code, Some(4), "{refused:?}");
+        assert_contains(&refused.stderr, &["docs/use/import-export.md"]);
 
-        let advice = output.stderr.split('`').nth(1).unwrap_or_else(|| panic!("{output:?}"));
-        let exported = shell(&cluster, &format!("{advice} >&2 && henge export --prefix app/")).await;
+        let recipe = &manual[manual.find(program).unwrap()..];
+        let filter = &recipe[recipe.find('|').unwrap()..recipe.find("| henge load -").unwrap()];
+        let loaded = shell(&cluster, &format!("cat FILE {filter} | henge load -")).await;
+        assert_eq!(loaded.code, Some(code), "{loaded:?}");
+        assert_contains(&loaded.stderr, messages);
+        let exported = shell(&cluster, "henge export --prefix app/").await;
         assert_eq!(exported.stdout, "{\"key\":\"app/\",\"text\":\"\"}\n{\"key\":\"app/port\",\"text\":\"8080\"}\n", "{exported:?}");
     }
-
-    save(&cluster, "decoded", r#"{"key": "app/host", "flags": 0, "value": "db.example.org"}"#);
-    assert_eq!(shell(&cluster, "henge load decoded --key key").await.stderr, "");
 }
 
 #[tokio::test]
@@ -291,7 +285,7 @@ async fn load_reports_bad_input_with_its_exit_code() {
     assert_eq!([&summary["acked"], &summary["input_error_line"]], [1, 2]);
 
     let path = cluster.folder.path().join("book.xlsx");
-    fs::write(&path, b"PK\x03\x04").unwrap();
+    fs::write(&path, b"PK\x03\x04\x14\0").unwrap();
     let output = henge(&["load", path.to_str().unwrap(), "--key", "id", "--peer", &cluster.peers[0].address]).await;
     assert_eq!((output.code, &*output.stdout, output.stderr.lines().count()), (Some(4), "", 1), "{output:?}");
     assert_eq!(shell(&cluster, "henge load - < .").await.code, Some(2));

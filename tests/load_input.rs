@@ -86,9 +86,9 @@ fn every_format_is_read_with_any_encoding_and_line_ending() {
     ] {
         for text in ["\n", "\r\n", "\r"].map(|ending| text.replace('\n', ending)) {
             for text in [text.trim_end_matches(['\r', '\n']).to_string(), format!("\u{feff}{text}"), format!("{text}  ")] {
-                for input in [utf16(&text, u16::to_le_bytes), utf16(&text, u16::to_be_bytes), text.into_bytes()] {
-                    assert_records(input, flags, &RECORDS);
-                }
+                assert_records(&text, flags, &RECORDS);
+                assert_records(utf16(&format!("\u{feff}{text}"), u16::to_be_bytes), flags, &RECORDS);
+                assert_records(utf16(&text, u16::to_le_bytes), &format!("{flags} --encoding utf-16le"), &RECORDS);
             }
             assert_records(windows_1252(&text), &format!("{flags} --encoding windows-1252"), &RECORDS);
         }
@@ -107,6 +107,8 @@ fn table_layouts_give_the_records_of_the_clean_file() {
         CSV.replace("\n1e3", "\n\n,,\n  \n1e3") + ",,\n\n",
         CSV.replace('\n', ",\n"),
         CSV.replace('\n', " \n"),
+        CSV.replace("a.b", "a.b,,"),
+        format!("Exported on May 1, 2024, at noon\n{CSV}"),
         "id , name, a.b\n007 , Zoë,\"x, \"\"y\"\"\"\n1e3, Alan, \n".to_string(),
         "id,,name,a.b\n007,,Zoë,\"x, \"\"y\"\"\"\n1e3,,Alan,\n".to_string(),
     ] {
@@ -136,12 +138,12 @@ fn an_unnamed_column_is_named_by_its_position() {
     let r = "\"\",\"sku\",\"count\"\n\"0\",\"a\",5\n\"1\",\"b\",\n";
     for text in [pandas, r, &r.replace(',', ";"), &pandas.replace(',', "\t")] {
         assert_records(text, "--key sku", &records);
-        assert_eq!(read(text, "--key sku").notes, [r#"column 1 has no name in the header, so it is stored as "column1""#]);
+        assert_eq!(read(text, "--key sku").notes, [r#"column 1 has no name, so it is stored as "column1""#]);
     }
 
     assert_records("Stock,,\n,sku\n7,a\n", "--key column1 --parse column1", &[r#"7 {"column1":7,"sku":"a"}"#]);
     assert_records(",,column1\n0,1,a\n", "--key column1", &[r#"a {"column1_":"0","column2":"1","column1":"a"}"#]);
-    assert_records("sku,\na,0\nb\n", "--key sku", &[r#"a {"sku":"a","column2":"0"}"#, r#"b {"sku":"b"}"#]);
+    assert_records("sku,\na,0\nb,\n", "--key sku", &[r#"a {"sku":"a","column2":"0"}"#, r#"b {"sku":"b"}"#]);
     assert_message("sku,name,\na,Bolt, long,\n", "--key sku", 0, &["line 2", "quote cells"]);
     assert_message(pandas.repeat(2), "--key sku", 4, &["line 4", "repeats the header"]);
     assert_message(",sku\n,a\n", "--key column1", 0, &["line 2, column 1", "is empty"]);
@@ -192,7 +194,7 @@ fn only_the_named_columns_are_parsed() {
 #[test]
 fn a_bad_row_is_reported_with_its_line_and_skipped() {
     for (row, parts) in [
-        ("2", ["line 5, column 2", "1 cell, but the header has 2"]),
+        ("2", ["line 5, column 2", "1 cell, but the table has 2"]),
         ("2,a,b", ["line 5, column 3", "quote cells"]),
         (" ,a", ["line 5, column 1", "\"id\" is empty"]),
         ("id,name", ["line 5", "repeats the header"]),
@@ -253,7 +255,7 @@ fn different_parts_never_give_one_key() {
 
 #[test]
 fn a_row_that_lacks_its_unnamed_key_column_is_malformed() {
-    assert_message("a,b,\n1,2,k\n3,4\n", "--key a --key column3", 1, &["line 3, column 3", "is empty"]);
+    assert_message("a,b,\n3,4\n", "--key a --key column3", 0, &["line 2, column 3", "is empty"]);
 }
 
 #[test]
@@ -273,9 +275,9 @@ fn columns_take_the_place_of_a_header() {
 
     assert_message(rows, "--key id", 0, &["no column \"id\"", "--columns"]);
     assert_message(rows, "--key id --columns id,name,a,b", 0, &["--columns has 4 names, but the first row has 3 cells"]);
-    assert_message(rows, "--key id --columns id,a,a", 0, &["--columns has two columns named \"a\""]);
-    assert_message(rows, "--key key --columns id,name,a", 0, &["no column \"key\"; --columns has \"id\""]);
-    assert_message(format!("{rows}3,Ada\n"), flags, 2, &["line 3", "2 cells, but --columns has 3"]);
+    assert_message(rows, "--key id --columns id,a,a", 0, &["two columns named \"a\""]);
+    assert_message(rows, "--key key --columns id,name,a", 0, &["no column \"key\", only \"id\""]);
+    assert_message(format!("{rows}3,Ada\n"), flags, 2, &["line 3", "2 cells, but the table has 3"]);
     assert_message("1,2;3\n", "--key a --columns a,b", 0, &["',' or ';'"]);
     assert_message(JSON_LINES, flags, 0, &["only to CSV"]);
 }
@@ -303,23 +305,124 @@ fn an_escape_works_inside_and_outside_of_quotes() {
     }
     assert_records("id,a\r\n1,x^\r\ny\r\n", "--key id --escape ^", &[r#"1 {"id":"1","a":"x\r\ny"}"#]);
     assert_records("id,a\n1,x^,y\\", "--key id --escape ^", &[r#"1 {"id":"1","a":"x,y\\"}"#]);
-    assert_message("id,a\n1,\"x\\\"\n", r"--key id --escape \", 0, &["stopped at line 2", "never closed"]);
+    assert_message("id,a\n1,\"x\\\"\n", r"--key id --escape \", 0, &["line 2", "not closed"]);
     assert_message("id;a\n", "--key id --delimiter ; --escape ;", 0, &["--escape is also the delimiter"]);
-
-    let notes = read("id,a\n1,x\n2,a\\\\nb\n3,\\\\n\n", r"--key id --escape \").notes;
-    assert_eq!(notes.len(), 1, "{notes:?}");
-    assert_contains(&notes[0], &["line 3", r"two characters \n"]);
 }
 
 #[test]
 fn an_escape_that_is_not_declared_is_named() {
-    for (cell, _) in &ESCAPED_CELLS[..6] {
-        let outcome = read(format!("id,a\n1,x\n2,{cell}\n3,{cell}\n"), "--key id");
-        assert_eq!(outcome.notes.len(), 1, "{cell}: {outcome:?}");
-        assert_contains(&outcome.notes[0], &["line 3", r"--escape '\'"]);
+    for (cell, _) in &ESCAPED_CELLS[..4] {
+        assert_message(format!("id,a\n1,x\n2,{cell}\n"), "--key id", 1, &["line 3", r"--escape '\'"]);
     }
-    assert_message("id,a\n1,\"say \\\"hi\\\", Ada\"\n", "--key id", 0, &["line 2", r"backslash", r"--escape '\'"]);
-    assert!(read("id,a\n1,c:\\new\\dir\n", "--key id").notes.is_empty());
+    assert_records("id,a,b\n1,c:\\new,\"c:\\\"\n", "--key id", &[r#"1 {"id":"1","a":"c:\\new","b":"c:\\"}"#]);
+    assert_records("id,a\n1,x\\\"\n", "--key id --backslashes text", &[r#"1 {"id":"1","a":"x\\\""}"#]);
+}
+
+#[test]
+fn the_sequences_of_cqlsh_are_decoded_or_named() {
+    for (cell, decoded, as_text) in [
+        (r"10\\xa0km", "10\u{a0}km", r"10\xa0km"),
+        (r#""a,\\r\\nb\\t""#, "a,\r\nb\t", r"a,\r\nb\t"),
+        (r"c:\\\\new", r"c:\new", r"c:\\new"),
+    ] {
+        let (table, flags) = (format!("{cell},1\r\n"), r"--key id --columns a,id --escape \");
+        let record = |text: &str| format!("1 {}", serde_json::json!({ "a": text, "id": "1" }));
+        assert_message(&table, flags, 0, &["line 1, column 1", "may be an escape", "--backslashes cqlsh"]);
+        assert_records(&table, &format!("{flags} --backslashes cqlsh"), &[&record(decoded)]);
+        assert_records(&table, &format!("{flags} --backslashes text"), &[&record(as_text)]);
+    }
+
+    // A list, and a text that holds JSON.
+    let flags = "--key id --columns id,a --parse a --backslashes cqlsh";
+    assert_records(r"1,['a\\\\b\\n']", flags, &[r#"1 {"id":"1","a":["a\\b\n"]}"#]);
+    assert_records(r#"1,[\"a\\\\n\"]"#, flags, &[r#"1 {"id":"1","a":["a\n"]}"#]);
+    assert_message(r"1,\N", r"--key id --columns id,a --escape \", 0, &["line 1, column 2", r"\N may be an escape"]);
+}
+
+#[test]
+fn a_value_that_equals_the_name_of_the_key_is_no_header() {
+    for (table, key, keys) in [
+        ("id,state,code\n1,Ohio,OH\n2,Idaho,ID\n3,Iowa,IA\n", "ID", "1 2 3"),
+        ("id,state,code\n\n2,Idaho,ID\n", "ID", "2"),
+        ("id,state\nOH,Ohio\nID,Idaho\n", "ID", "OH ID"),
+        ("user,role\nann,user\nbo,user\n", "user", "ann bo"),
+    ] {
+        let outcome = read(table, &format!("--key {key}"));
+        let found = Vec::from_iter(outcome.records.iter().map(|record| record.split_once(' ').unwrap().0));
+        assert_eq!((found.join(" "), outcome.messages.len()), (keys.into(), 0), "{outcome:?}");
+    }
+    assert_message("code,state\nID,Idaho\nIA,Iowa\n", "--key id", 0, &["stopped at line 1", "line 2", "--header-line"]);
+}
+
+#[test]
+fn a_title_that_names_the_key_is_not_taken_for_the_header() {
+    for title in ["Sorted by,name\n\n", "Sorted by,Name\n", "Sorted by,name\nDate,today\n", "Sorted by;name\n\n", "name,Ann\n,\n"] {
+        let table = format!("{title}name,city\nAnn,Oslo\n");
+        let line = title.lines().count() + 1;
+        assert_message(&table, "--key name", 0, &[&format!("stopped at line {line}"), "line 1", "--header-line"]);
+        assert_records(&table, &format!("--key name --header-line {line}"), &[r#"Ann {"name":"Ann","city":"Oslo"}"#]);
+    }
+}
+
+#[test]
+fn a_second_header_with_other_columns_stops_the_load() {
+    assert_message("id,name,city\n1,Ann,Oslo\nid,city,name\n2,Rome,Bo\n", "--key id", 0, &["stopped at line 3", "header"]);
+    let first = format!("id,name,city\n{}", "1,Ann,Oslo\n".repeat(200));
+    for header in ["id,city,name", "City,ID,Name", "\u{feff}\"id\",\"city\",\"name\"", "id,zip,street", "id,city"] {
+        assert_message(format!("{first}{header}\n2,Rome,Bo\n"), "--key id", 200, &["stopped at line 202", "header"]);
+    }
+    assert_message(format!("{first}ID,Name,City\n2,Bo,Rome\n"), "--key id", 201, &["line 202", "repeats the header"]);
+    assert_message("name,id\nAnn,1\n", "--key id --columns id,name", 0, &["stopped at line 1", "--columns"]);
+    assert_records("name,value\nname,shop\n", "--key name --header-line 1", &[r#"name {"name":"name","value":"shop"}"#]);
+}
+
+#[test]
+fn a_surplus_cell_is_an_error_even_if_it_is_empty() {
+    for (table, line) in [
+        ("id,name,phone,note\n1,Ann,555,\n2,Lee, Bo,556,\n", "line 3"),
+        ("id,name,phone,note\n2,Lee,Bo,556,\n1,Ann,555,\n", "line 2"),
+        ("id,name,phone,\n1,Ann,555\n2,Lee,Bo,556\n", "line 3"),
+        ("id,name,phone,note,\n1,Ann,555,,\n2,Lee,Bo,556,,\n", "line 3"),
+    ] {
+        assert_message(table, "--key id", 1, &[line, "quote cells"]);
+    }
+    assert_message("2,Lee,Bo,556,\n1,Ann,555,\n", "--key a --columns a,b,c,d", 1, &["line 1", "quote cells"]);
+    assert_eq!(read("id,name,note\n1,Ng, Al,\n2,Lee, Bo,\n", "--key id").messages.len(), 2);
+    assert_records("id,a\n1,x,\n2,y,\n", "--key id", &[r#"1 {"id":"1","a":"x"}"#, r#"2 {"id":"2","a":"y"}"#]);
+}
+
+#[test]
+fn quotes_that_may_join_whole_rows_stop_the_load() {
+    for delimiter in ["\t", ",", ";", "|"] {
+        for table in ["id/title\n1/\"Open end\n2/Plain\n3/The 12\"\n", "id/title/n\r1/\"Open end/5\r2/Plain/6\r3/The 12\"/7"] {
+            let table = table.replace('/', delimiter);
+            assert_message(&table, "--key id", 0, &["stopped at line 2", "--no-quoting", "--quoting"]);
+            let rows = ["--no-quoting", "--quoting"].map(|flag| read(&table, &format!("--key id {flag}")).records.len());
+            assert_eq!(rows, [3, 1], "{table}");
+        }
+    }
+    assert_records("id,a\n1,\"Main St\nSalem, OR\"\n", "--key id", &[r#"1 {"id":"1","a":"Main St\nSalem, OR"}"#]);
+}
+
+#[test]
+fn a_point_that_may_group_thousands_is_named() {
+    for delimiter in [";", "\t", "|"] {
+        let table = |first: &str| format!("sku/stock\na/{first}\nb/-1.250\n").replace('/', delimiter);
+        assert_message(table("987"), "--key sku --parse stock", 1, &["line 3, column 2", "-1.250", "--decimal-point"]);
+        for (first, flag) in [("987", "--decimal-point"), ("0.125", ""), ("12.5", ""), ("1234.567", "")] {
+            let records = read(table(first), &format!("--key sku --parse stock {flag}")).records;
+            assert_eq!(records[1], r#"b {"sku":"b","stock":-1.250}"#);
+        }
+    }
+    assert_records("sku,stock\nb,1.250\n", "--key sku --parse stock", &[r#"b {"sku":"b","stock":1.250}"#]);
+}
+
+#[test]
+fn indentation_is_not_taken_for_padding() {
+    let rows = "0, hello\n1,    indented\n";
+    assert_records(rows, "--key n --columns n,a", &[r#"0 {"n":"0","a":" hello"}"#, r#"1 {"n":"1","a":"    indented"}"#]);
+    assert_records(format!("n, a\n{rows}"), "--key n", &[r#"0 {"n":"0","a":"hello"}"#, r#"1 {"n":"1","a":"   indented"}"#]);
+    assert_records("id | count\n 7 |     5\n", "--key id", &[r#"7 {"id":"7","count":"5"}"#]);
 }
 
 #[test]
@@ -327,7 +430,7 @@ fn an_ambiguous_table_stops_with_one_message() {
     assert_message("id,a,a\n1,2,3\n", "--key id", 0, &["stopped at line 1", "two columns named \"a\""]);
     assert_message("id,a;id\n1,2;3\n", "--key id", 0, &["',' or ';'", "--delimiter"]);
     assert_message(format!("People\n{CSV}"), "--key number", 0, &["no column \"number\"", r#""id", "name", "a.b""#]);
-    assert_message("id,a\n1,x\n2,\"open\n3,y\n", "--key id", 1, &["stopped at line 3", "never closed"]);
+    assert_message("id,a\n1,x\n2,\"open\n3,y\n", "--key id", 1, &["stopped at line 3", "not closed"]);
     // A lenient parser would see one row with the right number of cells.
     assert_message("id,a\n1,\"Ada\n2,\"Alan\"\n", "--key id", 0, &["stopped at line 2", "not closed"]);
     assert_message(CSV, "", 0, &["CSV", "--key"]);
@@ -356,7 +459,8 @@ fn json_that_does_not_fit_the_options_stops_with_one_message() {
         assert_message(wrapped, "--key id", 0, &["inside \"people\"", "jq"]);
     }
     assert_message("[{\"id\":1},\n {\"id\":2 \"a\":3},\n {\"id\":3}]", "--key id", 1, &["stopped at line 2: column 10"]);
-    assert_message("[{\"id\":1},\n {\"id\":\"2},\n {\"id\":3}]", "--key id", 1, &["stopped at line 2", "not closed"]);
+    assert_message("[{\"id\":1},\n {\"id\":\"2},\n {\"id\":3}]", "--key id", 1, &["stopped at line 2", "parsing a string"]);
+    assert_message("[{\"id\":1},\r {'id':2}]", "--key id", 1, &["stopped at line 2: column 3", "standard JSON"]);
 }
 
 #[test]
@@ -369,30 +473,49 @@ fn an_array_that_is_cut_anywhere_is_named_as_truncated() {
 }
 
 #[test]
+fn a_record_may_end_in_a_later_chunk() {
+    let object = r#"{"$serde_json::private::RawValue":[-1.5e+3,true,"\u00e9\"é"],"id":1}"#;
+    let record = format!("1 {}", object.replace(r"\u00e9", "é"));
+    for padding in 65_536 - object.len()..65_536 {
+        assert_records(format!("[{}{object}]", " ".repeat(padding)), "--key id", &[&record]);
+    }
+}
+
+#[test]
 fn undecodable_input_is_named() {
-    assert_message(b"PK\x03\x04\x14\0", "--key id", 0, &[".xlsx", "CSV"]);
-    assert_message(b"\x1f\x8b\x08\0", "", 0, &["gzip -dc"]);
-    assert_message(b"\xff\xfe\0\0i\0\0\0", "--key id", 0, &["UTF-32"]);
-    assert_message(windows_1252(CSV), "--key id", 0, &["stopped at line 2", "--encoding windows-1252"]);
-    assert_message(windows_1252(JSON_LINES), "--key id", 0, &["stopped at line 1", "--encoding windows-1252"]);
-    assert_message(windows_1252("'a' : 'ë'\n'b' : 1"), "", 1, &["line 1, column 8", "--encoding windows-1252"]);
+    for start in [&b"PK\x03\x04\x14\0"[..], b"\x1f\x8b\x08\0", b"\xff\xfe\0\0i\0\0\0", b"HENGEBAK\x07\0"] {
+        assert_message(start, "--key id", 0, &["stopped at line 1", "docs/use/import-export.md"]);
+    }
+    assert_message(utf16("id\n1\n", u16::to_le_bytes), "--key id --columns id", 0, &["zero bytes", "--encoding utf-16le"]);
+    assert_message(windows_1252(CSV), "--key id", 0, &["stopped at line 2", "not valid UTF-8", "--encoding windows-1252"]);
     // An unpaired surrogate, and half a code unit.
     for end in [&[0x00, 0xd8, b'\n', 0][..], b"x"] {
-        assert_message(
-            [&utf16("\u{feff}id\na\nb", u16::to_le_bytes), end].concat(),
-            "--key id",
-            1,
-            &["stopped at line 3", "invalid"],
-        );
+        let input = [&utf16("\u{feff}id\na\nb", u16::to_le_bytes), end].concat();
+        assert_message(input, "--key id", 0, &["stopped at line 3", "not valid UTF-16LE"]);
+    }
+
+    // Beyond the first chunk, the records before the bad byte are loaded.
+    let long = "x".repeat(70_000);
+    for (text, flags) in [
+        (format!("id,a\n1,{long}\n2,ë\n"), "--key id"),
+        (format!("[\n{{\"id\":1,\"a\":\"{long}\"}},\n{{\"id\":\"ë\"}}]"), "--key id"),
+        (format!("\n'a' : '{long}'\n'b' : 'ë'\n"), ""),
+    ] {
+        assert_message(windows_1252(&text), flags, 1, &["stopped at line 3", "--encoding windows-1252"]);
     }
 }
 
 #[test]
 fn an_oversized_record_is_named() {
     let huge = "x".repeat(8_500_000);
-    assert_message(format!("[{{\"id\":\"{huge}\"}},{{\"id\":1}}]"), "--key id", 1, &["line 1, column 2", "exceeds the limit"]);
-    assert_message(format!("{{\"rows\":[{{\"id\":\"{huge}\"}}]}}"), "--key id", 0, &["inside \"rows\""]);
-    assert_message(format!("id\n1\n\"{huge}"), "--key id", 1, &["stopped at line 3", "exceeds the limit"]);
+    assert_message(format!("{{\"id\":\"{huge}\"}}\n{{\"id\":1}}"), "--key id", 1, &["line 1, column 1", "exceeds the limit"]);
+    assert_message(
+        format!("[{{\"id\":1}},\n{{\"id\":\"{huge}\"}}]"),
+        "--key id",
+        1,
+        &["stopped at line 2", "exceeds the limit", "jq"],
+    );
+    assert_message(format!("id\r\n1\r\n\"{huge}"), "--key id", 1, &["stopped at line 3", "exceeds the limit"]);
 }
 
 #[test]
@@ -414,7 +537,7 @@ fn malformed_envelopes_are_reported() {
     ] {
         assert_message(format!("{{\"key\":\"k\",{members}}}"), "", 0, &["line 1", part]);
     }
-    assert_message("[INFO] started\n'a' : 'x\ry'\n'b' : 1\n", "", 2, &["line 1, column 1"]);
+    assert_message("[INFO] started\n'a' : 'x'\n'b' : 1\n", "", 2, &["line 1, column 1"]);
 }
 
 proptest! {
@@ -432,13 +555,13 @@ proptest! {
         writer.write_record(["cell", "id"]).unwrap();
         cells.iter().for_each(|cell| writer.write_record([cell, "k"]).unwrap());
         let expected: Vec<_> = cells.iter().map(|cell| format!("k {}", serde_json::json!({ "cell": cell, "id": "k" }))).collect();
-        prop_assert_eq!(read(writer.into_inner().unwrap(), "--key id").records, expected);
+        prop_assert_eq!(read(writer.into_inner().unwrap(), "--key id --quoting").records, expected);
     }
 
     #[test]
     fn any_cells_survive_escapes(
         cells in prop::collection::vec(("[an\",;\r\n é\\\\]{0,6}", any::<bool>()), 1..6),
-        padding in 32_750..32_770_usize,
+        padding in 65_520..65_540_usize,
     ) {
         // The padding moves the cells across the end of a buffer.
         let mut table = format!("{},k\n", "x".repeat(padding));
@@ -449,6 +572,6 @@ proptest! {
         }
         let record = |cell: &String| format!("k {}", serde_json::json!({ "cell": cell, "id": "k" }));
         let expected = Vec::from_iter(cells.iter().map(|(cell, _)| record(cell)));
-        prop_assert_eq!(&read(table, r"--key id --columns cell,id --escape \ --delimiter ,").records[1..], expected);
+        prop_assert_eq!(&read(table, r"--key id --columns cell,id --escape \ --backslashes text --delimiter ,").records[1..], expected);
     }
 }

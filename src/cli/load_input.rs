@@ -1,30 +1,31 @@
 //! Reads the input of `load` as a stream of records, in bounded memory. `docs/use/import-export.md` defines the formats.
 //!
 //! ```text
-//! bytes ─ text: decode ─┬─ json: lines or json_stream ─┬─ Record
+//! bytes ─ text: decode ─┬─ json: framing ──────────────┬─ Record
 //!                       └─ table: header, rows ────────┘
 //! ```
 
-mod backslashes;
 mod columns;
-mod dumps;
 mod envelope;
+mod escapes;
+mod framing;
 mod header;
 mod json;
-mod json_stream;
 mod key;
-mod lines;
-mod position;
 mod rows;
 mod table;
 mod text;
+
+pub use envelope::parse_record;
 
 use crate::limits::DOCUMENT_BYTES_MAX;
 use crate::message::Body;
 use bytes::Bytes;
 use encoding_rs::Encoding;
-use header::Header;
-use json::{Framing, JsonReader};
+use escapes::Backslashes;
+use framing::Framing;
+use header::Layout;
+use json::JsonReader;
 use key::KeyFields;
 use std::collections::VecDeque;
 use std::io::Read;
@@ -35,6 +36,8 @@ use text::Text;
 pub(super) const RECORD_BYTES_MAX: usize = DOCUMENT_BYTES_MAX * 8;
 /// If this many records at the start are all malformed, the reader looks for a common cause.
 const LOOKAHEAD_RECORDS: usize = 1_000;
+/// Has the recipes for files that `load` does not read.
+const MANUAL: &str = "docs/use/import-export.md";
 
 /// How to interpret the input.
 #[derive(clap::Args, Clone, Debug, Default)]
@@ -58,18 +61,30 @@ pub struct Options {
     /// Column delimiter: a character, or tab; detected by default
     #[arg(long, value_name = "CHAR", value_parser = header::parse_delimiter, requires = "key", help_heading = "Input")]
     pub delimiter: Option<u8>,
+    /// The line of a table's header; detected by default
+    #[arg(long, value_name = "LINE", requires = "key", conflicts_with = "columns", help_heading = "Input")]
+    header_line: Option<u64>,
+    /// Let quotes in a table enclose lines that look like whole rows
+    #[arg(long, requires = "key", conflicts_with = "no_quoting", help_heading = "Input")]
+    quoting: bool,
     /// Treat quotes in a table as ordinary text
     #[arg(long, requires = "key", help_heading = "Input")]
     pub no_quoting: bool,
-    /// The character that makes a quote or a delimiter in a table ordinary text, such as '\' for cqlsh
+    /// The character that makes a quote or a delimiter in a table ordinary text, such as '\' for Spark
     #[arg(long, value_name = "CHAR", value_parser = header::parse_escape, requires = "key", help_heading = "Input")]
     escape: Option<u8>,
+    /// Whether \n and the like in a table are text, or escapes of cqlsh
+    #[arg(long, value_enum, value_name = "MEANING", requires = "key", help_heading = "Input")]
+    backslashes: Option<Backslashes>,
     /// The names of all columns, for a table without a header
     #[arg(long, value_name = "COLUMNS", value_delimiter = ',', requires = "key", help_heading = "Input")]
     columns: Vec<String>,
     /// Columns that hold numbers, booleans or other JSON; the rest are strings
     #[arg(long, value_name = "COLUMNS", value_delimiter = ',', requires = "key", help_heading = "Input")]
     pub parse: Vec<String>,
+    /// With --parse, read the point in a number such as 1.250 as a decimal point
+    #[arg(long, requires = "parse", help_heading = "Input")]
+    decimal_point: bool,
 }
 
 /// An input format.
@@ -125,13 +140,16 @@ pub struct Malformed {
 pub type Entry = Result<Record, Malformed>;
 
 /// An error after which the rest of the input cannot be read.
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
+#[error("{reason}")]
 #[non_exhaustive]
 pub struct InputError {
     /// The line number, from 1; `None` if the error concerns the whole input.
     pub line: Option<u64>,
     /// The cause and the remedy.
     pub reason: String,
+    /// True if it came from the system rather than from the contents.
+    pub is_io: bool,
 }
 
 /// Reads records.
@@ -152,6 +170,7 @@ impl<'a> Reader<'a> {
     pub fn new(input: impl Read + 'a, options: &Options) -> Result<Reader<'a>, InputError> {
         let mut parser = Parser::new(Text::open(input, options.encoding)?, options)?;
         let mut lookahead = VecDeque::new();
+        let mut misfit = None;
         while lookahead.len() < LOOKAHEAD_RECORDS
             && let Some(result) = parser.read().transpose()
         {
@@ -160,14 +179,11 @@ impl<'a> Reader<'a> {
             if !is_malformed {
                 return Ok(Reader { parser, lookahead });
             }
+            if let (1, Parser::Json(json)) = (lookahead.len(), &parser) {
+                misfit = json.misfit();
+            }
         }
-
-        if let Parser::Json(json) = &parser
-            && let Some(reason) = json.common_cause(lookahead.len())
-        {
-            return Err(InputError::whole(reason));
-        }
-        Ok(Reader { parser, lookahead })
+        misfit.map_or(Ok(Reader { parser, lookahead }), |reason| Err(InputError::whole(reason)))
     }
 
     /// The next entry, or `None` at the end of the input. Do not call it again after an error.
@@ -180,49 +196,55 @@ impl<'a> Reader<'a> {
 
     /// The number of lines read so far, including those without a record.
     pub fn lines(&self) -> u64 {
-        match &self.parser {
-            Parser::Json(json) => json.lines(),
-            Parser::Table(table) => table.lines(),
-        }
+        let position = match &self.parser {
+            Parser::Json(json) => json.text.position,
+            Parser::Table(table) => table.rows.text().position,
+        };
+        position.line - u64::from(position.column == 1)
     }
 
     /// True if the format has one record per line.
     pub fn is_line_based(&self) -> bool {
-        matches!(&self.parser, Parser::Json(json) if json.is_line_based())
+        matches!(&self.parser, Parser::Json(JsonReader { framing: Framing::Lines, .. }))
     }
 
     /// Warnings about the interpretation of the input, since the last call.
     pub fn take_notes(&mut self) -> Vec<String> {
         match &mut self.parser {
-            Parser::Json(json) => std::mem::take(&mut json.notes),
+            Parser::Json(_) => Vec::new(),
             Parser::Table(table) => std::mem::take(&mut table.notes),
         }
     }
 }
 
 impl<'a> Parser<'a> {
-    fn new(text: Text<'a>, options: &Options) -> Result<Parser<'a>, InputError> {
+    fn new(mut text: Text<'a>, options: &Options) -> Result<Parser<'a>, InputError> {
         let key = KeyFields::of(options);
-        let framing = match options.format {
-            Some(Format::Jsonl) => Some(Framing::Lines),
-            Some(Format::Json) => Some(Framing::Stream),
-            Some(Format::Csv | Format::Tsv) => None,
-            None if key.is_none() => Some(Framing::without_key(text.head())),
-            None if text.is_blank() => return Ok(Parser::Json(JsonReader::new(text, Framing::Lines, key))),
-            None => Framing::detect(text.head(), 1),
+        let head = text.pending();
+        let framing = match (options.format, &key) {
+            (Some(Format::Csv | Format::Tsv), _) => None,
+            (Some(Format::Json), _) => Some(Framing::STREAM),
+            (Some(Format::Jsonl), _) => Some(Framing::Lines),
+            (None, None) => Some(Framing::without_key(head)),
+            (None, Some(_)) if head.trim().is_empty() => {
+                return Ok(Parser::Json(JsonReader { text, framing: Framing::Lines, key }));
+            }
+            (None, Some(_)) => Framing::detect(head, 1),
         };
 
         match (framing, key) {
             (Some(_), _) if options.has_table_flags() => Err(InputError::whole(
-                "it is JSON, but --delimiter, --no-quoting, --escape, --columns and --parse apply only to CSV and TSV; \
+                "it is JSON, but flags such as --delimiter, --columns and --parse apply only to CSV and TSV; \
                  leave them out, or pass --format csv if it is a table",
             )),
-            (Some(framing), key) => Ok(Parser::Json(JsonReader::new(text, framing, key))),
+            (Some(framing), key) => Ok(Parser::Json(JsonReader { text, framing, key })),
             (None, None) => Err(InputError::whole("a table needs --key COLUMN, to name the column that holds the keys")),
-            (None, Some(key)) => match (Header::find(text.head(), &key.names[0], options), Framing::detect(text.head(), 10)) {
-                (Ok(header), _) => Ok(Parser::Table(TableReader::new(text, header, key, options)?)),
+            (None, Some(key)) => match (Layout::find(&mut text, &key.names[0], options), Framing::detect(text.pending(), 10)) {
+                (Ok(layout), _) => Ok(Parser::Table(TableReader::new(text, layout, key, options)?)),
                 // JSON below a title or a code fence. The JSON reader names the line that is in the way.
-                (Err(_), Some(framing)) if options.format.is_none() => Ok(Parser::Json(JsonReader::new(text, framing, Some(key)))),
+                (Err(_), Some(framing)) if options.format.is_none() => {
+                    Ok(Parser::Json(JsonReader { text, framing, key: Some(key) }))
+                }
                 (Err(error), _) => Err(error),
             },
         }
@@ -243,7 +265,12 @@ impl Options {
     }
 
     fn has_table_flags(&self) -> bool {
-        self.delimiter.is_some() || self.no_quoting || self.escape.is_some() || !self.columns.is_empty() || !self.parse.is_empty()
+        let has_dialect = self.delimiter.is_some() || self.quoting || self.no_quoting || self.escape.is_some();
+        has_dialect
+            || self.backslashes.is_some()
+            || self.header_line.is_some()
+            || !self.columns.is_empty()
+            || !self.parse.is_empty()
     }
 }
 
@@ -266,11 +293,11 @@ impl Record {
 
 impl InputError {
     fn whole(reason: impl Into<String>) -> InputError {
-        InputError { line: None, reason: reason.into() }
+        InputError { line: None, reason: reason.into(), is_io: false }
     }
 
     fn at(line: u64, reason: impl ToString) -> InputError {
-        InputError { line: Some(line), reason: reason.to_string() }
+        InputError { line: Some(line), reason: reason.to_string(), is_io: false }
     }
 }
 

@@ -1,88 +1,56 @@
-//! Parser for the input of `load`: one key and value per line.
-//!
-//! The first character selects one of two formats:
+//! Parser for the records of `load`, which are objects or pairs of a key and a value:
 //!
 //! ```text
-//! 'key1' : {'name': {'age': 22}, 'city': 'Rome'}
 //! {"key": "key1", "value": {"name": {"age": 22}, "city": "Rome"}}
+//! 'key1' : {'name': {'age': 22}, 'city': 'Rome'}
 //! ```
 //!
 //! Both accept single- or double-quoted strings, `,` or `;` between members (and after the last), whitespace between tokens, and
-//! Python's `True`, `False` and `None` as well as the JSON literals. Numbers use JSON syntax and are preserved verbatim. Blank
-//! lines and lines starting with `#` are ignored.
+//! Python's `True`, `False` and `None` as well as the JSON literals. Numbers use JSON syntax and are preserved verbatim.
+//! Nesting deeper than `limits::DOCUMENT_DEPTH_MAX` and duplicate member names are errors.
 
 use crate::limits::{DOCUMENT_DEPTH_MAX, KEY_BYTES_MAX};
+use serde::de::IgnoredAny;
+use std::borrow::Cow;
 use std::collections::BTreeSet;
 use std::ops::Range;
 
-/// A parsed line.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Line {
-    /// The key: 1 to `limits::KEY_BYTES_MAX` bytes of UTF-8.
-    pub key: String,
-    /// The value as compact JSON, with member order and number formatting preserved.
-    pub json: String,
-}
-
-/// A parse error.
-#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
-#[error("column {column}: {reason}")]
-pub struct LineError {
-    /// One-based position in characters.
-    pub column: usize,
-    /// Human-readable description.
-    pub reason: String,
-}
-
-/// Parses one line, ignoring a byte order mark and line terminator. Returns `None` for a blank line or comment.
-///
-/// Fails on invalid UTF-8 or syntax, an empty or oversized key, nesting deeper than `limits::DOCUMENT_DEPTH_MAX`, or a duplicate
-/// member name.
-pub fn parse_line(line: &[u8]) -> Result<Option<Line>, LineError> {
-    let text = match std::str::from_utf8(line) {
-        Ok(text) => text,
-        Err(error) => {
-            let valid = String::from_utf8_lossy(&line[..error.valid_up_to()]);
-            let column = valid.trim_start_matches('\u{feff}').chars().count() + 1;
-            return Err(LineError { column, reason: "invalid UTF-8".into() });
-        }
-    };
-
-    let text = text.strip_prefix('\u{feff}').unwrap_or(text).trim_end();
-    let mut parser = Parser::new(text);
-    parser.skip_space();
-    let line = match parser.peek() {
-        None | Some('#') => return Ok(None),
-        Some('{') => parser.json_line(),
-        Some(_) => parser.key_and_value(),
-    };
-    let line = line.map_err(|(at, reason)| LineError { column: text[..at].chars().count() + 1, reason })?;
-    Ok(Some(line))
-}
-
 /// Byte offset and error message.
-pub(super) type Failure = (usize, String);
+pub type Failure = (usize, String);
 
 /// An object in the syntax of a line's value.
-pub(super) struct Object {
+pub(super) struct Object<'a> {
     /// The whole object as compact JSON.
     pub(super) json: String,
-    pub(super) members: Vec<Member>,
+    pub(super) members: Vec<Member<'a>>,
 }
 
-pub(super) struct Member {
-    pub(super) name: String,
+pub(super) struct Member<'a> {
+    pub(super) name: Cow<'a, str>,
     /// Byte offset of the name in the input.
     pub(super) at: usize,
     /// The value's place in [`Object::json`].
     pub(super) value: Range<usize>,
 }
 
+/// Parses `'key' : value` into the key, and the value as compact JSON.
+pub(super) fn parse_pair(text: &str) -> Result<(String, String), Failure> {
+    let mut parser = Parser::new(text);
+    parser.skip_space();
+    let begin = parser.at;
+    let key = parser.string("expected a quoted key or {\"key\": …, \"value\": …}; for a table, pass --key COLUMN")?;
+    check_key(key.as_bytes(), begin)?;
+    parser.expect(':', "expected ':' after the key")?;
+    parser.value(0)?;
+    parser.end()?;
+    Ok((key.into_owned(), parser.json))
+}
+
 /// Parses an object whose members are at nesting level `depth` of a document.
-pub(super) fn parse_object(text: &str, depth: usize) -> Result<Object, Failure> {
+pub(super) fn parse_object(text: &str, depth: usize) -> Result<Object<'_>, Failure> {
     let mut parser = Parser::new(text);
     let mut members = Vec::new();
-    parser.map(depth, |name, at, value| members.push(Member { name: name.into(), at, value }))?;
+    parser.map(depth, Some(&mut members))?;
     parser.end()?;
     Ok(Object { json: parser.json, members })
 }
@@ -95,6 +63,16 @@ pub(super) fn parse_member_value(text: &str) -> Result<String, Failure> {
     Ok(parser.json)
 }
 
+/// Decodes the escapes of a string that has no quotes around it.
+pub(super) fn unescape(text: &str) -> Result<String, Failure> {
+    let mut parser = Parser::new(text);
+    while let Some(c) = parser.next_char() {
+        let c = if c == '\\' { parser.escape(parser.at - 1)? } else { c };
+        parser.json.push(c);
+    }
+    Ok(parser.json)
+}
+
 struct Parser<'a> {
     text: &'a str,
     /// Byte offset of the next character.
@@ -103,58 +81,9 @@ struct Parser<'a> {
     json: String,
 }
 
-impl Parser<'_> {
-    fn new(text: &str) -> Parser<'_> {
+impl<'a> Parser<'a> {
+    fn new(text: &'a str) -> Parser<'a> {
         Parser { text, at: 0, json: String::with_capacity(text.len()) }
-    }
-
-    /// `'key' : value`
-    fn key_and_value(mut self) -> Result<Line, Failure> {
-        let begin = self.at;
-        let key = self.string("expected a quoted key or {\"key\": …, \"value\": …}")?;
-        check_key(key.as_bytes(), begin)?;
-        self.expect(':', "expected ':' after the key")?;
-        self.value(0)?;
-        self.end()?;
-        Ok(Line { key, json: self.json })
-    }
-
-    /// `{"key": …, "value": …}`, in either order.
-    fn json_line(mut self) -> Result<Line, Failure> {
-        let begin = self.at;
-        let mut key = None;
-        let mut has_value = false;
-
-        self.expect('{', "expected '{'")?;
-        while !self.consume_close('}') {
-            let at = self.at;
-            let name = self.string("expected \"key\" or \"value\" in quotes")?;
-            self.expect(':', &format!("expected ':' after {name:?}"))?;
-
-            match name.as_str() {
-                "key" if key.is_none() => {
-                    self.skip_space();
-                    let begin = self.at;
-                    let text = self.string("the key must be a string in quotes")?;
-                    check_key(text.as_bytes(), begin)?;
-                    key = Some(text);
-                }
-                "value" if !has_value => {
-                    self.value(0)?;
-                    has_value = true;
-                }
-                "key" | "value" => return Err((at, format!("\"{name}\" appears twice"))),
-                _ => return Err((at, "unknown member; expected \"key\" or \"value\"".into())),
-            }
-            self.separator('}')?;
-        }
-
-        self.end()?;
-        match (key, has_value) {
-            (Some(key), true) => Ok(Line { key, json: self.json }),
-            (None, _) => Err((begin, "missing \"key\"".into())),
-            (_, false) => Err((begin, "missing \"value\"".into())),
-        }
     }
 
     /// Parses a value at nesting level `depth`. Recursion is bounded by `DOCUMENT_DEPTH_MAX`.
@@ -164,7 +93,7 @@ impl Parser<'_> {
             Some('{' | '[') if depth >= DOCUMENT_DEPTH_MAX => {
                 Err((self.at, format!("nesting exceeds {DOCUMENT_DEPTH_MAX} levels; flatten the value, or store it as bytes")))
             }
-            Some('{') => self.map(depth + 1, |_, _, _| {}),
+            Some('{') => self.map(depth + 1, None),
             Some('[') => self.array(depth),
             Some('\'' | '"') => {
                 let text = self.string("expected a string")?;
@@ -178,8 +107,8 @@ impl Parser<'_> {
         }
     }
 
-    /// Parses an object whose members are at level `depth`, and passes the fields of each [`Member`] to `visit`.
-    fn map(&mut self, depth: usize, mut visit: impl FnMut(&str, usize, Range<usize>)) -> Result<(), Failure> {
+    /// Parses an object whose members are at level `depth`, and lists them in `members`.
+    fn map(&mut self, depth: usize, mut members: Option<&mut Vec<Member<'a>>>) -> Result<(), Failure> {
         self.expect('{', "expected '{'")?;
         self.json.push('{');
 
@@ -200,7 +129,9 @@ impl Parser<'_> {
 
             let start = self.json.len();
             self.value(depth)?;
-            visit(&name, begin, start..self.json.len());
+            if let Some(members) = &mut members {
+                members.push(Member { name: name.clone(), at: begin, value: start..self.json.len() });
+            }
             names.insert(name);
             self.separator('}')?;
         }
@@ -230,7 +161,7 @@ impl Parser<'_> {
         let is_part = |c: char| c.is_alphanumeric() || matches!(c, '+' | '-' | '.' | '_');
         let rest = &self.text[self.at..];
         let text = &rest[..rest.find(|c| !is_part(c)).unwrap_or(rest.len())];
-        if !is_json_number(text) {
+        if serde_json::from_str::<IgnoredAny>(text).is_err() {
             return Err((self.at, format!("{} is not a valid JSON number; quote it if it is a string", abbreviate(text))));
         }
         self.json.push_str(text);
@@ -252,23 +183,24 @@ impl Parser<'_> {
     }
 
     /// Parses a single- or double-quoted string.
-    fn string(&mut self, message: &str) -> Result<String, Failure> {
+    fn string(&mut self, message: &str) -> Result<Cow<'a, str>, Failure> {
         self.skip_space();
         let begin = self.at;
         let quote = match self.next_char() {
-            Some(quote @ ('\'' | '"')) => quote,
+            Some(quote @ ('\'' | '"')) => quote as u8,
             _ => return Err((begin, message.into())),
         };
 
-        let mut text = String::new();
+        let mut text = Cow::Borrowed("");
         loop {
-            let at = self.at;
-            match self.next_char() {
-                None => return Err((begin, "unterminated string".into())),
-                Some(c) if c == quote => return Ok(text),
-                Some('\\') => text.push(self.escape(at)?),
-                Some(c) => text.push(c),
+            let rest = &self.text[self.at..];
+            let length = memchr::memchr2(quote, b'\\', rest.as_bytes()).ok_or_else(|| (begin, "unterminated string".into()))?;
+            text += &rest[..length];
+            self.at += length + 1;
+            if rest.as_bytes()[length] == quote {
+                return Ok(text);
             }
+            text.to_mut().push(self.escape(self.at - 1)?);
         }
     }
 
@@ -378,22 +310,6 @@ pub(super) fn check_key(key: &[u8], begin: usize) -> Result<(), Failure> {
 fn abbreviate(word: &str) -> String {
     let begin: String = word.chars().take(24).collect();
     if begin.len() < word.len() { format!("{begin}…") } else { begin }
-}
-
-/// The number grammar of RFC 8259: `-? (0 | 1-9 digits) (. digits)? (e ±? digits)?`.
-fn is_json_number(text: &str) -> bool {
-    let unsigned = text.strip_prefix('-').unwrap_or(text);
-    let (mantissa, exponent) = match unsigned.split_once(['e', 'E']) {
-        Some((mantissa, exponent)) => (mantissa, Some(exponent.strip_prefix(['+', '-']).unwrap_or(exponent))),
-        None => (unsigned, None),
-    };
-    let (integer, fraction) = match mantissa.split_once('.') {
-        Some((integer, fraction)) => (integer, Some(fraction)),
-        None => (mantissa, None),
-    };
-
-    let digits = |text: &str| !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit());
-    digits(integer) && (integer == "0" || !integer.starts_with('0')) && fraction.is_none_or(digits) && exponent.is_none_or(digits)
 }
 
 #[cfg(test)]

@@ -34,7 +34,7 @@ mod layout;
 mod libraries;
 pub(crate) mod load;
 pub mod load_input;
-pub mod load_lines;
+mod load_lines;
 mod logging;
 mod options;
 mod output;

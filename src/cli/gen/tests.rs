@@ -1,5 +1,5 @@
 use super::*;
-use crate::cli::load_lines::parse_line;
+use crate::cli::load_lines::parse_pair;
 use serde_json::Value;
 
 fn config(depth: usize, members: usize, string: usize) -> Config {
@@ -36,9 +36,9 @@ fn generated_lines_parse_and_respect_the_limits() {
         let config = config(depth, members, string);
         let mut reached = (0, 0, 0);
         for (number, line) in (1..).zip(lines(&config, 1_000, 7).lines()) {
-            let line = parse_line(line.as_bytes()).unwrap().unwrap();
-            assert_eq!(line.key, format!("key{number}"));
-            let found = shape(&serde_json::from_str(&line.json).unwrap(), &config).unwrap_or_else(|| panic!("{}", line.json));
+            let (key, json) = parse_pair(line).unwrap();
+            assert_eq!(key, format!("key{number}"));
+            let found = shape(&serde_json::from_str(&json).unwrap(), &config).unwrap_or_else(|| panic!("{json}"));
             reached = (reached.0.max(found.0), reached.1.max(found.1), reached.2.max(found.2));
         }
         // With 1,000 records, every limit is reached and none is exceeded.
@@ -72,7 +72,7 @@ fn records_fit_the_document_limit_with_extreme_options() {
     for config in [long_strings, short_strings] {
         let longest = lines(&config, 12, 5).lines().map(str::len).max().unwrap();
         assert!(longest > RECORD_BYTES_SOFT_MAX / 8 && longest < DOCUMENT_BYTES_MAX, "{longest}");
-        lines(&config, 3, 6).lines().for_each(|line| assert!(parse_line(line.as_bytes()).is_ok()));
+        lines(&config, 3, 6).lines().for_each(|line| assert!(parse_pair(line).is_ok()));
     }
 }
 
@@ -82,7 +82,7 @@ fn names_of_a_key_file_may_hold_quotes() {
     assert_eq!(keys, [("it's".to_string(), Type::Int), ("\"b\\c\"".to_string(), Type::String)]);
     let config = Config { keys, depth: 1, members: 2, string: 2 };
     for line in lines(&config, 200, 1).lines() {
-        let json = parse_line(line.as_bytes()).unwrap().unwrap().json;
+        let (_, json) = parse_pair(line).unwrap();
         assert!(shape(&serde_json::from_str(&json).unwrap(), &config).is_some());
     }
 }

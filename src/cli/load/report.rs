@@ -52,7 +52,7 @@ pub(super) fn load(load: &Load, elapsed: Duration, json: bool) -> Result<(), Exi
     let not_loaded = input.malformed.count + rejected.count;
     if let Some(error) = &input.error {
         let outcome = if acked + unacked == 0 { "nothing was loaded" } else { "the records from there on were not loaded" };
-        Err(unreadable(&input, error, outcome))
+        Err(unreadable(error, outcome))
     } else if load.is_aborted() || unacked > 0 {
         let count = plural(unacked, noun(&input));
         let rest = if load.is_aborted() { " and the rest of the file skipped" } else { "" };
@@ -93,7 +93,7 @@ pub(super) fn verification(verify: &Verify, elapsed: Duration, json: bool) -> Re
     }
 
     match (&input.error, nonzero(&failures)) {
-        (Some(error), _) => Err(unreadable(&input, error, "the verification is incomplete")),
+        (Some(error), _) => Err(unreadable(error, "the verification is incomplete")),
         (None, Some(counts)) => Err(Exit::new(Exit::REFUSED, format!("verification failed: {counts}"))),
         (None, None) => Ok(()),
     }
@@ -103,9 +103,9 @@ fn noun(input: &Summary) -> &'static str {
     if input.is_line_based { "line" } else { "record" }
 }
 
-fn unreadable(input: &Summary, InputError { line, reason }: &InputError, outcome: &str) -> Exit {
+fn unreadable(InputError { line, reason, is_io }: &InputError, outcome: &str) -> Exit {
     let at = line.map(|line| format!(" at line {line}")).unwrap_or_default();
-    let code = if input.has_io_error { Exit::USAGE } else { Exit::REFUSED };
+    let code = if *is_io { Exit::USAGE } else { Exit::REFUSED };
     Exit::new(code, format!("cannot read the input{at}: {reason}; {outcome}"))
 }
 

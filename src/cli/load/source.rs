@@ -35,8 +35,6 @@ pub(super) struct Summary {
     pub(super) notes: Vec<String>,
     /// The error that ended the input early.
     pub(super) error: Option<InputError>,
-    /// True if that error came from the system rather than from the contents.
-    pub(super) has_io_error: bool,
 }
 
 /// A record whose key an earlier record has too.
@@ -44,18 +42,6 @@ pub(super) struct Summary {
 pub(super) struct Repeat {
     pub(super) line: u64,
     pub(super) key: Bytes,
-}
-
-/// The input, and whether reading it has failed.
-struct Watched<R> {
-    input: R,
-    has_failed: bool,
-}
-
-impl<R: Read> Read for Watched<R> {
-    fn read(&mut self, buffer: &mut [u8]) -> std::io::Result<usize> {
-        self.input.read(buffer).inspect_err(|error| self.has_failed |= error.kind() != std::io::ErrorKind::Interrupted)
-    }
 }
 
 /// The workers' shared record queue.
@@ -102,13 +88,11 @@ impl Source {
         let (sender, receiver) = mpsc::channel(BATCHES_AHEAD);
         std::thread::spawn(move || {
             let mut batch = Batch { jobs: Vec::new(), summary: Summary::default() };
-            let mut input = Watched { input: progress.wrap_read(input), has_failed: false };
-            let reader = Reader::new(&mut input, &options);
+            let reader = Reader::new(progress.wrap_read(input), &options);
             batch.summary.error = reader.and_then(|reader| read_all(reader, &mut batch, &sender, &progress)).err();
             if !options.key.is_empty() && batch.summary.repeated.count > 0 {
                 batch.summary.notes.push("keys are repeated; if several fields identify a record, give --key for each".into());
             }
-            batch.summary.has_io_error = input.has_failed;
             // The workers may have given up.
             let _ = sender.blocking_send(batch);
         });

@@ -1,90 +1,108 @@
-//! The columns of a table, as its header or `--columns` names them.
+//! The columns of a table, as its header or `--columns` names them, and how each reads its cells.
 
-use super::header::name_by_position;
-use super::rows::{MISPLACED_QUOTE, Rows};
-use super::{InputError, list_names, quote};
+use super::super::load_lines::{parse_member_value, push_string};
+use super::text::MARK;
+use super::{list_names, quote};
 use std::collections::BTreeSet;
 
+/// A column without a name is called by this prefix and its position from 1, as in `column3`.
+pub(super) const POSITIONAL_PREFIX: &str = "column";
+
+#[derive(Default)]
 pub(super) struct Column {
     pub(super) name: String,
-    /// True if the column's cell in the header is empty. Its other empty cells are left out, since it may only separate its
-    /// neighbours.
+    /// True if the column's cell in the header is empty, as for the index of pandas or R. Its other empty cells are left out, since
+    /// it may only separate its neighbours.
     pub(super) is_unnamed: bool,
     /// True if the column has had a value, and its name has been reported.
     pub(super) is_noted: bool,
     pub(super) is_parsed: bool,
+    /// True if the point in a number such as `1.250` is known to be a decimal point.
+    pub(super) has_decimal_point: bool,
+    /// The number of spaces before its name.
+    pub(super) indent: usize,
+    /// The number of characters of its name, with the spaces around it.
+    width: usize,
 }
 
-pub(super) struct Names {
-    /// Where they are from, for messages.
-    pub(super) origin: &'static str,
-    /// True if the header has spaces around its names.
-    pub(super) is_padded: bool,
-    /// Trimmed, and empty for an unnamed column.
-    given: Vec<String>,
-    /// The same, with the unnamed columns named by their position.
-    all: Vec<String>,
+/// Makes a column of each name, which may have spaces around it.
+pub(super) fn from_names(names: &[impl AsRef<str>]) -> Result<Vec<Column>, String> {
+    let mut taken = BTreeSet::new();
+    if let Some(name) = names.iter().map(|name| name.as_ref().trim()).find(|name| !name.is_empty() && !taken.insert(*name)) {
+        return Err(format!("there are two columns named {}; rename one", quote(name)));
+    }
+
+    let column = |(written, position): (&str, usize)| {
+        let is_unnamed = written.trim().is_empty();
+        let mut name = if is_unnamed { format!("{POSITIONAL_PREFIX}{position}") } else { written.trim().into() };
+        while is_unnamed && taken.contains(&*name) {
+            name.push('_');
+        }
+        Column { name, is_unnamed, indent: indent_of(written), width: written.chars().count(), ..Column::default() }
+    };
+    Ok(names.iter().map(AsRef::as_ref).zip(1..).map(column).collect())
 }
 
-impl Names {
-    /// Reads the next row as the header.
-    pub(super) fn read(rows: &mut Rows<'_>) -> Result<Names, InputError> {
-        rows.advance()?;
-        let invalid = |column: usize, reason: &str| InputError::at(rows.line, format!("column {column}: {reason}"));
-        let cells = rows.cells()?.map_err(|error| invalid(error.column, &error.reason))?;
-        if let Some(index) = cells.iter().position(|cell| cell.has_misplaced_quote) {
-            return Err(invalid(index + 1, MISPLACED_QUOTE));
+/// The index of a column. Letter case matters only if it distinguishes two columns.
+pub(super) fn find(columns: &[Column], wanted: &str) -> Result<usize, String> {
+    let similar = Vec::from_iter((0..columns.len()).filter(|index| columns[*index].name.eq_ignore_ascii_case(wanted)));
+    let found = similar.iter().copied().find(|index| similar.len() == 1 || columns[*index].name == wanted);
+    found.ok_or_else(|| format!("there is no column {wanted:?}, only {}", list_names(columns.iter().map(|column| &*column.name))))
+}
+
+impl Column {
+    /// True if the cell repeats the column's cell in the header, in any letter case.
+    pub(super) fn is_named_by(&self, cell: &str) -> bool {
+        bare_name(cell).eq_ignore_ascii_case(if self.is_unnamed { "" } else { &self.name })
+    }
+
+    /// Trims a cell of a table with padding. More spaces than precede the column's name are text, unless they align the cell.
+    pub(super) fn unpad<'a>(&self, cell: &'a str) -> &'a str {
+        if cell.chars().count() == self.width { cell.trim() } else { cell[indent_of(cell).min(self.indent)..].trim_end() }
+    }
+
+    /// Appends a cell as JSON. Spreadsheets write booleans in capitals.
+    pub(super) fn push_value(&self, json: &mut String, cell: &str) -> Result<(), String> {
+        let refuse = |problem: &str| format!("{} {problem}, or leave {} out of --parse", quote(cell.trim()), quote(&self.name));
+        match self.is_parsed.then(|| cell.trim()) {
+            None => push_string(json, cell),
+            Some("") => json.push_str("null"),
+            Some(boolean @ ("TRUE" | "FALSE")) => json.push_str(&boolean.to_lowercase()),
+            Some(number) if !self.has_decimal_point && may_group_thousands(number) => {
+                return Err(refuse("may have a point between thousands; remove it, pass --decimal-point if it starts a fraction"));
+            }
+            Some(text) => {
+                let value =
+                    parse_member_value(text).map_err(|_| refuse("is not a JSON value such as 1234.5 or true; correct it"))?;
+                json.push_str(&value);
+            }
         }
-
-        let is_padded = cells.iter().any(|cell| !cell.is_quoted && cell.text != cell.text.trim());
-        Ok(Names::new("the header", is_padded, cells.iter().map(|cell| cell.text)))
+        Ok(())
     }
+}
 
-    /// The names of `--columns`.
-    pub(super) fn given(names: &[String]) -> Names {
-        Names::new("--columns", false, names.iter().map(String::as_str))
-    }
+/// A cell without what may surround a name in the header of a second file that was appended to the first.
+pub(super) fn bare_name(cell: &str) -> &str {
+    cell.trim_matches([' ', '\t', '"', MARK])
+}
 
-    fn new<'a>(origin: &'static str, is_padded: bool, names: impl Iterator<Item = &'a str>) -> Names {
-        let given = Vec::from_iter(names.map(|name| name.trim().to_owned()));
-        let mut all = given.clone();
-        name_by_position(&mut all);
-        Names { origin, is_padded, given, all }
-    }
+/// True if a cell begins with a digit, as numbers and dates do, but few names of columns.
+pub(super) fn has_number(cells: impl IntoIterator<Item = impl AsRef<str>>) -> bool {
+    cells.into_iter().any(|cell| cell.as_ref().trim_start().starts_with(|first: char| first.is_ascii_digit()))
+}
 
-    /// `parsed` has the names of `--parse`.
-    pub(super) fn columns(&self, parsed: &[String]) -> Result<Vec<Column>, String> {
-        let mut distinct = BTreeSet::new();
-        if let Some(name) = self.all.iter().find(|name| !distinct.insert(*name)) {
-            return Err(format!("{} has two columns named {}; rename one", self.origin, quote(name)));
-        }
+/// True for a number such as `0.125` or `12.5`, whose point can only start a fraction.
+pub(super) fn shows_decimal_point(cell: &str) -> bool {
+    cell.contains('.') && cell.trim().parse::<f64>().is_ok() && !may_group_thousands(cell.trim())
+}
 
-        let parsed = self.find_all(parsed)?;
-        let column = |(index, name): (usize, &String)| Column {
-            name: name.clone(),
-            is_unnamed: self.given[index].is_empty(),
-            is_noted: false,
-            is_parsed: parsed.contains(&index),
-        };
-        Ok(self.all.iter().enumerate().map(column).collect())
-    }
+fn may_group_thousands(number: &str) -> bool {
+    let is_group = |digits: &str| digits.len() <= 3 && digits.bytes().all(|byte| byte.is_ascii_digit());
+    let Some((high, low)) = number.trim_start_matches('-').split_once('.') else { return false };
+    is_group(high) && !high.starts_with('0') && is_group(low) && low.len() == 3
+}
 
-    /// The index of each of these columns.
-    pub(super) fn find_all(&self, wanted: &[String]) -> Result<Vec<usize>, String> {
-        wanted.iter().map(|name| self.find(name)).collect()
-    }
-
-    /// Letter case matters only if it distinguishes two columns.
-    fn find(&self, wanted: &str) -> Result<usize, String> {
-        let similar = Vec::from_iter((0..self.all.len()).filter(|index| self.all[*index].eq_ignore_ascii_case(wanted)));
-        let found = similar.iter().copied().find(|index| similar.len() == 1 || self.all[*index] == wanted);
-        found.ok_or_else(|| {
-            let advice = if wanted.contains(',') { "; repeat --key for each column of a key" } else { "" };
-            format!(
-                "there is no column {wanted:?}; {} has {}{advice}",
-                self.origin,
-                list_names(self.all.iter().map(String::as_str))
-            )
-        })
-    }
+/// The number of spaces at the start of a cell.
+pub(super) fn indent_of(cell: &str) -> usize {
+    cell.len() - cell.trim_start_matches([' ', '\t']).len()
 }

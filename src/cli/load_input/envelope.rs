@@ -1,20 +1,29 @@
 //! The objects that `export` writes: a key, one value, and optionally a database, a type, a content type and an expiry.
 
-use super::super::load_lines::{Failure, Object, check_key, push_string};
-use super::{Content, Record, quote};
+use super::super::load_lines::{Failure, Object, check_key, parse_object, parse_pair, push_string};
+use super::{Content, MANUAL, Record, quote};
 use crate::message::{Body, DatabaseId, Typed};
+use crate::vclock::json_text;
 use crate::vclock::sorted::Score;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
-use serde_json::value::RawValue;
-use std::collections::BTreeMap;
 
 const BINARY: &str = "a string, or {\"base64\": …}";
+const OTHER_OBJECTS: &str = "to store whole objects, pass --key FIELD; for the dump of another store, see";
 
-pub(super) fn record(object: &Object, line: u64) -> Result<Record, Failure> {
+/// Parses such an object, or a pair such as `'key' : {'city': 'Rome'}`, that starts on this line.
+pub fn parse_record(text: &str, line: u64) -> Result<Record, Failure> {
+    if text.trim_start().starts_with('{') {
+        return record(&parse_object(text, 0)?, line);
+    }
+    let (key, json) = parse_pair(text)?;
+    Ok(Record::document(line, key.into(), json))
+}
+
+fn record(object: &Object<'_>, line: u64) -> Result<Record, Failure> {
     let mut key = None;
     let mut content = None;
     let mut content_type = None;
@@ -24,7 +33,8 @@ pub(super) fn record(object: &Object, line: u64) -> Result<Record, Failure> {
 
     for member in &object.members {
         let json = &object.json[member.value.clone()];
-        let expected = |what: &str| (member.at, format!("{:?} must be {what}", member.name));
+        let expected =
+            |what: &str| (member.at, format!("{:?} must be {what}, found {}", member.name, quote(json.trim_matches('"'))));
         let mut set_content = |value: Option<Content>, what| match content.replace(value.ok_or_else(|| expected(what))?) {
             Some(_) => Err((member.at, format!("{:?} is a second value; keep only one", member.name))),
             None => Ok(()),
@@ -43,16 +53,13 @@ pub(super) fn record(object: &Object, line: u64) -> Result<Record, Failure> {
             "counter" => set_content(json.parse().ok().map(Content::Counter), "a 64-bit integer")?,
             "set" => set_content(members(json).map(Content::Set), &format!("a non-empty array; each member is {BINARY}"))?,
             "type" if json == "\"zset\"" => sorted_set_at = Some(member.at),
-            "type" => return Err(expected("\"zset\"; to store whole objects, pass --key FIELD")),
+            "type" => return Err((member.at, format!("\"type\" must be \"zset\"; {OTHER_OBJECTS} {MANUAL}"))),
             "content_type" => content_type = Some((member.at, parse::<String>(json).ok_or_else(|| expected("a string"))?)),
             "expiry_ms" => {
                 let time = json.parse().ok().filter(|time| (1..=i64::MAX as u64).contains(time));
                 expiry_ms = time.ok_or_else(|| expected("a positive Unix time in milliseconds"))?;
             }
-            name => {
-                let hint = "expected \"key\" or \"value\"; to store whole objects, pass --key FIELD";
-                return Err((member.at, format!("unknown member {}; {hint}", quote(name))));
-            }
+            name => return Err((member.at, format!("unknown member {}; {OTHER_OBJECTS} {MANUAL}", quote(name)))),
         }
     }
 
@@ -77,12 +84,12 @@ pub(super) fn record(object: &Object, line: u64) -> Result<Record, Failure> {
 
 /// Spells the numbers of an object as scores.
 fn sorted_set(json: &[u8]) -> Result<Bytes, String> {
-    let members = serde_json::from_slice::<BTreeMap<String, &RawValue>>(json).ok().filter(|members| !members.is_empty());
+    let members = json_text::members(json).filter(|members| !members.is_empty());
     let members = members.ok_or("the \"value\" of a sorted set must be an object with at least one member")?;
 
     let mut object = String::with_capacity(json.len());
     for (name, value) in members {
-        let number = match value.get() {
+        let number = match value {
             "\"inf\"" | "\"+inf\"" => Some(f64::INFINITY),
             "\"-inf\"" => Some(f64::NEG_INFINITY),
             text => text.parse().ok(),
@@ -113,8 +120,7 @@ fn binary(json: &str) -> Option<Bytes> {
 }
 
 fn members(json: &str) -> Option<Vec<Bytes>> {
-    let elements: Vec<&RawValue> = serde_json::from_str(json).ok()?;
-    let mut members: Vec<Bytes> = elements.iter().map(|element| binary(element.get())).collect::<Option<_>>()?;
+    let mut members: Vec<Bytes> = json_text::elements(json.as_bytes())?.into_iter().map(binary).collect::<Option<_>>()?;
     members.sort();
     members.dedup();
     (!members.is_empty()).then_some(members)

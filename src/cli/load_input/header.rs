@@ -1,121 +1,187 @@
-//! Finds the header and the delimiter of a table. The header is the first row that names the key column, unless `--columns` takes
-//! its place.
+//! Finds the header and the delimiter of a table, from a sample of its first rows. The header is the first row that names the key
+//! column, unless `--columns` takes its place. If another row could be the header too, the user must choose.
 
 use super::super::layout::plural;
+use super::columns::{POSITIONAL_PREFIX, bare_name, has_number};
+use super::escapes::Backslashes;
 use super::rows::{Dialect, Rows};
-use super::text::INVALID_TEXT;
+use super::text::Text;
 use super::{Format, InputError, Options, list_names};
 use std::cmp::Reverse;
-use std::collections::BTreeSet;
 
 /// The delimiters that are detected.
 const DELIMITERS: [u8; 4] = *b",;\t|";
-/// The header must be among this many rows.
-const ROWS_SEARCHED: usize = 100;
-/// A column without a name is called by this prefix and its position from 1, as in `column3`.
-const POSITIONAL_PREFIX: &str = "column";
+const SAMPLE_ROWS: usize = 100;
 
-/// The place of the header.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct Header {
+/// What the sample says about a table.
+pub(super) struct Layout {
     pub(super) dialect: Dialect,
-    /// The number of rows above it, not counting empty lines. With `--columns`, the number above the data.
-    pub(super) rows_above: usize,
+    /// With `--columns`, that of a first row which has those names.
+    pub(super) header_line: Option<u64>,
+    /// The number of rows above the header.
+    pub(super) titles: usize,
+    /// The cells of the sampled rows below it.
+    pub(super) sample: Vec<Vec<String>>,
 }
 
-/// A row under one choice of delimiter.
-struct Candidate {
-    header: Header,
-    names: Vec<String>,
+/// A sampled row under one choice of delimiter.
+struct Row {
+    dialect: Dialect,
+    line: u64,
+    follows_gap: bool,
+    cells: Vec<String>,
 }
 
-impl Header {
-    pub(super) fn find(head: &[u8], key: &str, options: &Options) -> Result<Header, InputError> {
-        let declared = options.delimiter.or((options.format == Some(Format::Tsv)).then_some(b'\t')).or_else(|| sep_line(head));
-        let delimiters = declared.as_ref().map_or(&DELIMITERS[..], std::slice::from_ref);
-        let delimiters = delimiters.iter().filter(|delimiter| options.escape != Some(**delimiter));
-        let dialect = |delimiter: &u8| Dialect { delimiter: *delimiter, is_quoting: !options.no_quoting, escape: options.escape };
-        let dialects = Vec::from_iter(delimiters.map(dialect));
+impl Layout {
+    /// Takes a first line such as `sep=;`, which declares the delimiter to Excel.
+    pub(super) fn find(text: &mut Text<'_>, key: &str, options: &Options) -> Result<Layout, InputError> {
+        let mut declared = options.delimiter.or((options.format == Some(Format::Tsv)).then_some(b'\t'));
+        if let [b's', b'e', b'p', b'=', delimiter, b'\r' | b'\n', ..] = *text.pending().as_bytes()
+            && is_delimiter(delimiter)
+        {
+            declared.get_or_insert(delimiter);
+            text.take(5);
+        }
 
+        let escape = options.escape.or((options.backslashes == Some(Backslashes::Cqlsh)).then_some(b'\\'));
+        let delimiters = DELIMITERS.into_iter().filter(|_| declared.is_none()).chain(declared).filter(|byte| escape != Some(*byte));
+        let dialects = Vec::from_iter(delimiters.map(|delimiter| Dialect { delimiter, is_quoting: !options.no_quoting, escape }));
         if dialects.is_empty() {
-            Err(InputError::whole("--escape is also the delimiter; correct it, or set --delimiter"))
-        } else if options.columns.is_empty() {
-            Header::find_named(head, key, &dialects)
+            return Err(InputError::whole("--escape is also the delimiter; correct it, or set --delimiter"));
+        }
+
+        let mut rows = Vec::from_iter(dialects.iter().flat_map(|dialect| sample(text, *dialect)));
+        let (dialect, header_line) = if options.columns.is_empty() {
+            find_header(&rows, key, options.header_line).map(|header| (header.dialect, Some(header.line)))?
         } else {
-            Header::find_by_width(head, options.columns.len(), &dialects)
-        }
-    }
-
-    fn find_named(head: &[u8], key: &str, dialects: &[Dialect]) -> Result<Header, InputError> {
-        let mut rows: Vec<Candidate> = dialects.iter().flat_map(|dialect| candidates(head, *dialect)).collect();
-
-        // Any row with an empty cell has a positional name, so a name from the file has priority.
-        let is_in_file = rows.iter().flat_map(|row| &row.names).any(|name| name.eq_ignore_ascii_case(key));
-        if !is_in_file && key.to_ascii_lowercase().starts_with(POSITIONAL_PREFIX) {
-            for row in &mut rows {
-                // A title is often followed by empty cells.
-                while row.names.pop_if(|name| name.is_empty()).is_some() {}
-                name_by_position(&mut row.names);
-            }
-        }
-
-        let is_exact = rows.iter().any(|row| row.names.iter().any(|name| name == key));
-        let is_key = |name: &String| if is_exact { name == key } else { name.eq_ignore_ascii_case(key) };
-        let named = || rows.iter().filter(|row| row.names.iter().any(is_key));
-        // A row with one cell is the header only if there is no other, since a title may equal the column's name.
-        let Some(best) = named().min_by_key(|row| (row.names.len() == 1, row.header.rows_above)) else {
-            return Err(not_found(&rows, key));
+            let dialect = find_by_width(&rows, options.columns.len(), dialects)?;
+            let first = rows.iter().find(|row| row.dialect == dialect);
+            (dialect, first.filter(|row| row.has_names(&options.columns)).map(|row| row.line))
         };
 
-        let is_rival = |row: &&Candidate| row.header.rows_above == best.header.rows_above && row.names.len() > 1;
-        if let [first, second, ..] = named().filter(is_rival).map(|row| row.header.dialect).collect::<Vec<_>>()[..] {
-            return Err(ambiguous(first, second));
-        }
-        Ok(best.header)
-    }
-
-    /// For a table without a header: chooses the delimiter with which the most rows have `width` cells.
-    fn find_by_width(head: &[u8], width: usize, dialects: &[Dialect]) -> Result<Header, InputError> {
-        let rows_above = usize::from(sep_line(head).is_some());
-        let data = |dialect: Dialect| candidates(head, dialect).skip(rows_above).filter(|row| row.filled_width() > 0);
-        let fits = |row: &Candidate| (row.filled_width()..=row.names.len()).contains(&width);
-        let mut ranked = Vec::from_iter(dialects.iter().map(|dialect| (data(*dialect).filter(fits).count(), *dialect)));
-        ranked.sort_by_key(|(count, _)| Reverse(*count));
-
-        match ranked[..] {
-            [(0, _), ..] => {
-                if let Some(widest) = dialects.iter().filter_map(|dialect| data(*dialect).next()).max_by_key(|row| row.names.len())
-                {
-                    let names = plural(width, "name");
-                    let cells = plural(widest.names.len(), "cell");
-                    let advice = "name every column, or set --delimiter";
-                    return Err(InputError::whole(format!("--columns has {names}, but the first row has {cells}; {advice}")));
-                }
-            }
-            // A single column has no delimiter, so any will do.
-            [(most, first), (count, second), ..] if count == most && width > 1 => return Err(ambiguous(first, second)),
-            _ => {}
-        }
-        Ok(Header { dialect: ranked[0].1, rows_above })
+        rows.retain(|row| row.dialect == dialect);
+        let titles = rows.iter().filter(|row| Some(row.line) < header_line).count();
+        let sample = rows.into_iter().filter(|row| Some(row.line) > header_line).map(|row| row.cells).collect();
+        Ok(Layout { dialect, header_line, titles, sample })
     }
 }
 
-impl Candidate {
+impl Row {
     /// The number of its cells, without the empty ones at the end.
-    fn filled_width(&self) -> usize {
-        self.names.iter().rposition(|name| !name.is_empty()).map_or(0, |last| last + 1)
+    fn filled(&self) -> usize {
+        self.cells.iter().rposition(|cell| !cell.trim().is_empty()).map_or(0, |last| last + 1)
+    }
+
+    /// The cell that is `name` in any letter case.
+    fn spelling(&self, name: &str) -> Option<&str> {
+        self.cells.iter().map(|cell| cell.trim()).find(|cell| cell.eq_ignore_ascii_case(name))
+    }
+
+    /// True if `name` is the positional name of an empty cell. Those at the end do not count, since a title has them too.
+    fn has_unnamed(&self, name: &str) -> bool {
+        let position = name.to_ascii_lowercase().strip_prefix(POSITIONAL_PREFIX).and_then(|digits| digits.parse().ok());
+        position.is_some_and(|position: usize| (1..self.filled()).contains(&position) && self.cells[position - 1].trim().is_empty())
+    }
+
+    fn has_names(&self, names: &[String]) -> bool {
+        let is_same = |(cell, name): (&String, &String)| bare_name(cell).eq_ignore_ascii_case(name.trim());
+        self.filled() <= names.len() && self.cells.len() >= names.len() && self.cells.iter().zip(names).all(is_same)
     }
 }
 
-/// Names the columns that have no name, as the index of pandas or R has none.
-pub(super) fn name_by_position(names: &mut [String]) {
-    let given: BTreeSet<String> = names.iter().filter(|name| name.starts_with(POSITIONAL_PREFIX)).cloned().collect();
-    for (name, position) in names.iter_mut().zip(1..).filter(|(name, _)| name.is_empty()) {
-        *name = format!("{POSITIONAL_PREFIX}{position}");
-        while given.contains(name) {
-            name.push('_');
+fn sample(text: &Text<'_>, dialect: Dialect) -> Vec<Row> {
+    let mut rows = Rows::new(text.preview(), dialect);
+    let mut sample: Vec<Row> = Vec::new();
+    while sample.len() < SAMPLE_ROWS && rows.advance() == Ok(true) {
+        let is_cut = !text.is_complete() && rows.text().pending().is_empty();
+        let follows_gap = sample.last().is_some_and(|above| above.line + 1 < rows.line);
+        if !is_cut || sample.is_empty() {
+            sample.push(Row { dialect, line: rows.line, follows_gap, cells: rows.unchecked.iter().map(String::from).collect() });
         }
     }
+    sample
+}
+
+/// `line` is that of `--header-line`.
+fn find_header<'a>(rows: &'a [Row], key: &str, line: Option<u64>) -> Result<&'a Row, InputError> {
+    let rows = || rows.iter().filter(|row| line.is_none_or(|line| row.line == line));
+    let mut named = Vec::from_iter(rows().filter(|row| row.spelling(key).is_some()));
+    if named.is_empty() {
+        named.extend(rows().filter(|row| row.has_unnamed(key)));
+    }
+
+    // A row with one cell is the header only if there is no other, since a title may equal the column's name.
+    let Some(header) = named.iter().copied().min_by_key(|row| (row.cells.len() == 1, row.line)) else {
+        return Err(not_found(rows(), key));
+    };
+    named.retain(|row| row.cells.len() > 1 && !row.has_names(&header.cells));
+    if let Some(other) = named.iter().find(|row| row.line == header.line) {
+        return Err(ambiguous(header.dialect, other.dialect));
+    }
+
+    // The name may be a word of a title above the real header, or a value in the data. A value tends to recur, or stand by numbers.
+    let is_rival_below = |row: &&Row| {
+        let is_spelled_alike = row.spelling(key).is_some_and(|name| header.spelling(key) == Some(name));
+        match (row.follows_gap || row.filled() > header.filled(), has_number(&row.cells)) {
+            (true, has_number) => is_spelled_alike || !has_number,
+            (false, has_number) => !has_number && named.len() == 1 && (is_spelled_alike || row.line == header.line + 1),
+        }
+    };
+    // The real header may lack the name. In a title, a space follows each comma.
+    let is_rival_above = |row: &&Row| {
+        let is_adjacent = row.dialect == header.dialect && row.line + 1 == header.line;
+        is_adjacent && row.filled() >= header.filled().max(2) && !row.cells.iter().any(|cell| cell.starts_with(' '))
+    };
+    match named.iter().copied().find(is_rival_below).or_else(|| rows().find(is_rival_above)) {
+        Some(rival) => Err(second_header(rival.line, header.line)),
+        None => Ok(header),
+    }
+}
+
+/// For a table without a header: chooses the delimiter with which the most rows have `width` cells.
+fn find_by_width(rows: &[Row], width: usize, mut dialects: Vec<Dialect>) -> Result<Dialect, InputError> {
+    let fits = |row: &&Row| (row.filled()..=row.cells.len()).contains(&width);
+    let count = |dialect: Dialect| rows.iter().filter(|row| row.dialect == dialect).filter(fits).count();
+    dialects.sort_by_key(|dialect| Reverse(count(*dialect)));
+
+    match (&dialects[..], rows.iter().max_by_key(|row| (Reverse(row.line), row.cells.len()))) {
+        ([best, ..], Some(first)) if count(*best) == 0 => {
+            let (names, cells) = (plural(width, "name"), plural(first.cells.len(), "cell"));
+            let reason = format!("--columns has {names}, but the first row has {cells}; name every column, or set --delimiter");
+            Err(InputError::at(first.line, reason))
+        }
+        // A single column has no delimiter, so any will do.
+        ([best, next, ..], Some(_)) if count(*best) == count(*next) && width > 1 => Err(ambiguous(*best, *next)),
+        _ => Ok(dialects[0]),
+    }
+}
+
+/// The error for a row on `line` that resembles a header, beside the one on `header_line`.
+pub(super) fn second_header(line: u64, header_line: u64) -> InputError {
+    let advice = "pass --header-line with the right one's number, or put each table into a file of its own";
+    InputError::at(line, format!("both this line and line {header_line} look like a header; {advice}"))
+}
+
+fn ambiguous(first: Dialect, second: Dialect) -> InputError {
+    let [first, second] = [first, second].map(|dialect| char::from(dialect.delimiter));
+    InputError::whole(format!("the delimiter could be {first:?} or {second:?}; choose one with --delimiter"))
+}
+
+/// Shows the likeliest header, which is the first of the fullest rows.
+fn not_found<'a>(rows: impl Iterator<Item = &'a Row>, key: &str) -> InputError {
+    let Some(row) = rows.max_by_key(|row| (row.filled(), Reverse(row.line))) else {
+        return InputError::whole("it is empty where a header should be");
+    };
+    let names = list_names(row.cells.iter().map(|cell| cell.trim()));
+    let advice = match row.cells.len() {
+        1 => "set --delimiter",
+        _ if key.contains(',') => "repeat --key for each column of a key",
+        _ => "name the columns with --columns if there is no header",
+    };
+    InputError::at(
+        row.line,
+        format!("there is no column {key:?}; the header seems to be {names}; set --key to one of these, or {advice}"),
+    )
 }
 
 /// Parses `--delimiter`.
@@ -138,46 +204,4 @@ pub(super) fn parse_escape(text: &str) -> Result<u8, String> {
 
 fn is_delimiter(byte: u8) -> bool {
     byte.is_ascii() && !b"\"\r\n".contains(&byte)
-}
-
-/// The delimiter that a first line such as `sep=;` declares to Excel.
-pub(super) fn sep_line(head: &[u8]) -> Option<u8> {
-    match head.strip_prefix(b"sep=")? {
-        [delimiter, b'\r' | b'\n', ..] if is_delimiter(*delimiter) => Some(*delimiter),
-        _ => None,
-    }
-}
-
-fn candidates(head: &[u8], dialect: Dialect) -> impl Iterator<Item = Candidate> {
-    let mut rows = Rows::new(head, dialect);
-    (0..ROWS_SEARCHED).map_while(move |rows_above| {
-        if rows.advance() != Ok(true) {
-            return None;
-        }
-        let names = rows.unchecked_cells().map(|name| String::from_utf8_lossy(name).trim().to_owned()).collect();
-        Some(Candidate { header: Header { dialect, rows_above }, names })
-    })
-}
-
-fn ambiguous(first: Dialect, second: Dialect) -> InputError {
-    let [first, second] = [first, second].map(|dialect| char::from(dialect.delimiter));
-    InputError::whole(format!("the delimiter could be {first:?} or {second:?}; choose one with --delimiter"))
-}
-
-/// Shows the likeliest header, which is the first of the fullest rows.
-fn not_found(rows: &[Candidate], key: &str) -> InputError {
-    let likelihood = |row: &&Candidate| (row.names.iter().filter(|name| !name.is_empty()).count(), Reverse(row.header.rows_above));
-    InputError::whole(match rows.iter().max_by_key(likelihood) {
-        None => "it is empty; a table needs a header".into(),
-        Some(row) if row.names.iter().any(|name| name.contains(char::REPLACEMENT_CHARACTER)) => INVALID_TEXT.into(),
-        Some(row) => {
-            let names = list_names(row.names.iter().map(String::as_str));
-            let advice = match row.names.len() {
-                1 => "set --delimiter",
-                _ if key.contains(',') => "repeat --key for each column of a key",
-                _ => "name the columns with --columns if there is no header",
-            };
-            format!("there is no column {key:?}; the header seems to be {names}; set --key to one of these, or {advice}")
-        }
-    })
 }

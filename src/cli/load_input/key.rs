@@ -26,7 +26,7 @@ impl KeyFields {
     }
 
     /// The key for one value of each field. An error has the index of the field at fault, and the reason.
-    pub(super) fn key(&self, values: &[impl AsRef<str>]) -> Result<Bytes, (usize, String)> {
+    pub(super) fn key(&self, values: impl IntoIterator<Item = impl AsRef<str>>) -> Result<Bytes, (usize, String)> {
         let mut key = self.prefix.clone();
         for (index, (name, value)) in self.names.iter().zip(values).enumerate() {
             let value = value.as_ref();

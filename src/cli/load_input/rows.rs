@@ -1,231 +1,135 @@
-//! Splits a table into rows of cells.
+//! Reads the rows of a table with the `csv` crate.
 //!
-//! The `csv` crate does not fit. It knows escapes only inside quotes, and it accepts any input: after a stray quote it joins the
-//! following rows into one cell, however long.
+//! That crate accepts any input: after a stray quote it joins the following rows into one cell, however long. So a row's length is
+//! bounded here, and its quoted cells are compared with its source.
 
-use super::position::Position;
-use super::text::INVALID_TEXT;
-use super::{InputError, Malformed, RECORD_BYTES_MAX};
-use std::io::BufRead;
+use super::InputError;
+use super::escapes::{Mask, unescape};
+use super::text::Text;
+use csv::StringRecord;
+use std::borrow::Cow;
+use std::io::{self, Read};
 
-/// The reason to give for [`Cell::has_misplaced_quote`].
-pub(super) const MISPLACED_QUOTE: &str = "a space precedes the opening quote; remove the spaces after the delimiters";
+const LINE_BREAKS: [char; 2] = ['\r', '\n'];
 
 /// The characters that structure a table. All are ASCII.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) struct Dialect {
     pub(super) delimiter: u8,
     pub(super) is_quoting: bool,
-    /// Makes a quote, a delimiter, a line break or itself ordinary text. Before any other character, it is text too.
     pub(super) escape: Option<u8>,
 }
 
 pub(super) struct Rows<'a> {
-    input: Box<dyn BufRead + 'a>,
-    /// The position after the current row.
-    pub(super) position: Position,
-    /// The line on which the current row starts.
+    reader: csv::Reader<Feed<'a>>,
+    pub(super) dialect: Dialect,
+    /// The cells of the current row, whatever is wrong with them. Escapes are still masked.
+    pub(super) unchecked: StringRecord,
+    /// The line on which it starts.
     pub(super) line: u64,
-    row: Row,
 }
 
 pub(super) struct Cell<'a> {
-    pub(super) text: &'a str,
+    pub(super) text: Cow<'a, str>,
     pub(super) is_quoted: bool,
-    /// True if it would be quoted without the spaces at its start.
-    pub(super) has_misplaced_quote: bool,
 }
 
-/// The row that is being read.
-struct Row {
-    dialect: Dialect,
-    /// As in the input, without line breaks around it.
-    source: Vec<u8>,
-    /// The text of all cells, without quotes and escapes.
-    text: Vec<u8>,
-    /// The finished cells.
-    ends: Vec<CellEnd>,
-    state: State,
-    /// True if the latest byte was an escape, whose meaning depends on the next.
-    follows_escape: bool,
-    /// True after an escaped CR. The escape also covers an LF that follows it.
-    follows_escaped_return: bool,
-}
-
-struct CellEnd {
-    /// The offset in `Row::source` of the delimiter after the cell.
-    source: usize,
-    /// The offset in `Row::text` after the cell.
-    text: usize,
-    state: State,
-}
-
-/// The place within a cell.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum State {
-    Start,
-    Unquoted,
-    Quoted,
-    /// After the quote that closed the cell at this offset in `Row::text`.
-    Closed(usize),
+/// Copies the pending text to the `csv` crate.
+struct Feed<'a> {
+    text: Text<'a>,
+    copied: usize,
+    mask: Mask,
 }
 
 impl<'a> Rows<'a> {
-    pub(super) fn new(input: impl BufRead + 'a, dialect: Dialect) -> Rows<'a> {
-        let row = Row {
-            dialect,
-            source: Vec::new(),
-            text: Vec::new(),
-            ends: Vec::new(),
-            state: State::Start,
-            follows_escape: false,
-            follows_escaped_return: false,
-        };
-        Rows { input: Box::new(input), position: Position::line_start(1), line: 1, row }
+    pub(super) fn new(text: Text<'a>, dialect: Dialect) -> Rows<'a> {
+        let mut builder = csv::ReaderBuilder::new();
+        builder.has_headers(false).flexible(true).delimiter(dialect.delimiter).quoting(dialect.is_quoting);
+        let reader = builder.from_reader(Feed { text, copied: 0, mask: Mask::new(dialect) });
+        Rows { reader, dialect, unchecked: StringRecord::new(), line: 1 }
     }
 
-    /// Moves to the next row, past any empty lines. False at the end of the input.
+    /// Moves to the next row that has more than white space and delimiters. False at the end of the input.
     pub(super) fn advance(&mut self) -> Result<bool, InputError> {
-        self.row.clear();
         loop {
-            let buffer = self.input.fill_buf().map_err(|error| InputError::at(self.position.line, error))?;
-            let is_last = buffer.is_empty();
+            let before = self.reader.position().byte();
+            let has_row = self.reader.read_record(&mut self.unchecked).map_err(|error| match error.into_kind() {
+                csv::ErrorKind::Io(error) => error.downcast().expect("the feed has no other errors"),
+                other => unreachable!("the feed is UTF-8, and rows may differ in length: {other:?}"),
+            })?;
 
-            let mut start = 0;
-            if self.row.source.is_empty() {
-                start = buffer.iter().take_while(|byte| is_line_break(**byte)).count();
-                self.line = self.position.after(&buffer[..start]).line;
-            }
-            let end = buffer[start..].iter().position(|byte| !self.row.push(*byte));
+            let length = (self.reader.position().byte() - before) as usize;
+            let feed = self.reader.get_mut();
+            let empty_lines = length - feed.text.pending()[..length].trim_start_matches(LINE_BREAKS).len();
+            feed.text.take(empty_lines);
+            feed.text.take(length - empty_lines);
+            feed.copied -= length;
+            self.line = feed.text.start.line;
 
-            let length = end.map_or(buffer.len(), |end| start + end + 1);
-            self.position = self.position.after(&buffer[..length]);
-            self.input.consume(length);
-
-            if self.row.source.len() > RECORD_BYTES_MAX {
-                let advice = "close any open quote, or remove the row and store its value with `henge put -f`";
-                return Err(InputError::at(self.line, format!("the row exceeds the limit of {RECORD_BYTES_MAX} bytes; {advice}")));
-            }
-            if end.is_some() || is_last {
-                self.row.end_cell();
-                return Ok(!self.row.source.is_empty());
+            if !has_row || !self.unchecked.as_slice().trim_start().is_empty() {
+                return Ok(has_row);
             }
         }
     }
 
-    /// True if the current row has only white space and delimiters.
-    pub(super) fn is_blank(&self) -> bool {
-        self.row.text.trim_ascii().is_empty()
+    /// Its taken piece is the source of the current row.
+    pub(super) fn text(&self) -> &Text<'a> {
+        &self.reader.get_ref().text
     }
 
-    /// The current row as it is in the input.
-    pub(super) fn source(&self) -> &[u8] {
-        &self.row.source
-    }
+    /// The cells of the current row, or the index of one whose quotes do not match.
+    pub(super) fn cells(&self) -> Result<Vec<Cell<'_>>, usize> {
+        let mut source = self.text().taken();
+        let mut cells = Vec::with_capacity(self.unchecked.len());
+        for (index, parsed) in self.unchecked.iter().enumerate() {
+            let is_quoted = self.dialect.is_quoting && source.starts_with('"');
+            let quotes = if is_quoted { 2 + parsed.matches('"').count() } else { 0 };
+            let (written, rest) = source.split_at_checked(parsed.len() + quotes).ok_or(index)?;
+            source = rest.get(1..).unwrap_or_default();
 
-    /// The text of each cell of the current row, whatever is wrong with it.
-    pub(super) fn unchecked_cells(&self) -> impl Iterator<Item = &[u8]> {
-        let mut start = 0;
-        self.row.ends.iter().map(move |end| &self.row.text[std::mem::replace(&mut start, end.text)..end.text])
-    }
-
-    /// The cells of the current row. A quoting error is fatal if it leaves in doubt where the next row starts.
-    pub(super) fn cells(&self) -> Result<Result<Vec<Cell<'_>>, Malformed>, InputError> {
-        let Row { dialect, source, text, ends, .. } = &self.row;
-        let source = str::from_utf8(source).map_err(|error| {
-            InputError::at(Position::line_start(self.line).after(&source[..error.valid_up_to()]).line, INVALID_TEXT)
-        })?;
-        let text = str::from_utf8(text).expect("it is the source without some ASCII characters");
-
-        let mut cells = Vec::with_capacity(ends.len());
-        let mut source_start = 0;
-        let mut text_start = 0;
-        for (end, column) in ends.iter().zip(1..) {
-            cells.push(match end.state {
-                State::Start | State::Unquoted => {
-                    let has_misplaced_quote = dialect.is_quoting && source[source_start..end.source].trim_start().starts_with('"');
-                    Cell { text: &text[text_start..end.text], is_quoted: false, has_misplaced_quote }
-                }
-                State::Closed(at) if text[at..end.text].trim().is_empty() => {
-                    Cell { text: &text[text_start..at], is_quoted: true, has_misplaced_quote: false }
-                }
-                State::Closed(_) => {
-                    let reason = format!("text follows the closing quote; {}", self.quoting_advice());
-                    if source.bytes().any(is_line_break) {
-                        return Err(InputError::at(self.line, format!("column {column}: a quote is not closed, or {reason}")));
-                    }
-                    return Ok(Err(Malformed { line: self.line, column, reason }));
-                }
-                State::Quoted => {
-                    let reason = format!("the quote that opens column {column} is never closed; {}", self.quoting_advice());
-                    return Err(InputError::at(self.line, reason));
-                }
-            });
-            (source_start, text_start) = (end.source + 1, end.text);
+            let text = match self.dialect.escape {
+                Some(escape) if written.as_bytes().contains(&escape) => unescape(written, is_quoted, self.dialect).map(Cow::from),
+                _ if is_quoted => quoted_text(written, parsed).map(Cow::from),
+                _ => Some(parsed.into()),
+            };
+            cells.push(Cell { text: text.ok_or(index)?, is_quoted });
         }
-        Ok(Ok(cells))
+        Ok(cells)
     }
 
-    fn quoting_advice(&self) -> &'static str {
-        if self.row.dialect.escape.is_none() && memchr::memmem::find(self.source(), br#"\""#).is_some() {
+    /// The first and the last line of the current row, if it has several.
+    pub(super) fn outer_lines(&self) -> Option<[&str; 2]> {
+        let source = self.text().taken().trim_end_matches(LINE_BREAKS);
+        let first_end = memchr::memchr2(b'\r', b'\n', source.as_bytes())?;
+        Some([&source[..first_end], source.rsplit(LINE_BREAKS).next()?])
+    }
+
+    /// The reason to give if [`Rows::cells`] fails.
+    pub(super) fn quoting_error(&self) -> String {
+        let advice = if self.dialect.escape.is_none() && self.text().taken().contains(r#"\""#) {
             r"if a backslash escapes quotes in this file, pass --escape '\'"
         } else {
             "write a quote inside quotes as \"\", or pass --no-quoting if quotes are ordinary text"
-        }
+        };
+        format!("a quote is not closed, or text follows the closing quote; {advice}")
     }
 }
 
-impl Row {
-    fn clear(&mut self) {
-        self.source.clear();
-        self.text.clear();
-        self.ends.clear();
-    }
-
-    /// Adds the next byte of the input. Returns false instead if that is the line break at the end of the row.
-    fn push(&mut self, byte: u8) -> bool {
-        let Dialect { delimiter, is_quoting, escape } = self.dialect;
-        let is_quote = is_quoting && byte == b'"';
-        let is_escape = escape == Some(byte);
-        let is_special = byte == b'"' || byte == delimiter || is_line_break(byte) || is_escape;
-        let is_escaped = std::mem::replace(&mut self.follows_escape, false) && is_special;
-        let follows_escaped_return = std::mem::replace(&mut self.follows_escaped_return, false);
-
-        match self.state {
-            // The byte takes the place of its escape.
-            _ if is_escaped => {
-                self.text.pop();
-                self.text.push(byte);
-                self.follows_escaped_return = byte == b'\r';
-            }
-            _ if follows_escaped_return && byte == b'\n' => self.text.push(byte),
-            State::Start if is_quote => self.state = State::Quoted,
-            State::Quoted if is_quote => self.state = State::Closed(self.text.len()),
-            // Two quotes in a row stand for one.
-            State::Closed(at) if is_quote && at == self.text.len() => {
-                self.state = State::Quoted;
-                self.text.push(byte);
-            }
-            state if state != State::Quoted && is_line_break(byte) => return false,
-            state if state != State::Quoted && byte == delimiter => self.end_cell(),
-            state => {
-                if state == State::Start {
-                    self.state = State::Unquoted;
-                }
-                self.follows_escape = is_escape;
-                self.text.push(byte);
-            }
-        }
-        self.source.push(byte);
-        true
-    }
-
-    fn end_cell(&mut self) {
-        self.ends.push(CellEnd { source: self.source.len(), text: self.text.len(), state: self.state });
-        self.state = State::Start;
-    }
+/// `parsed` without any white space after the closing quote. `None` unless `written` is that text in quotes.
+fn quoted_text<'a>(written: &str, parsed: &'a str) -> Option<&'a str> {
+    let padding = written.len() - written.trim_end().len();
+    let text = parsed.get(..parsed.len().checked_sub(padding)?)?;
+    let rest =
+        text.split('"').try_fold(written.trim_end(), |rest, part| rest.strip_prefix('"')?.strip_prefix(part)?.strip_prefix('"'))?;
+    rest.is_empty().then_some(text)
 }
 
-fn is_line_break(byte: u8) -> bool {
-    matches!(byte, b'\r' | b'\n')
+impl Read for Feed<'_> {
+    fn read(&mut self, out: &mut [u8]) -> io::Result<usize> {
+        while self.copied == self.text.pending().len() && self.text.read_more().map_err(io::Error::other)? {}
+        let count = (&self.text.pending().as_bytes()[self.copied..]).read(out)?;
+        self.copied += count;
+        self.mask.apply(&mut out[..count]);
+        Ok(count)
+    }
 }

@@ -48,7 +48,7 @@ const ENVELOPES: &[&str] = &[
 const OBJECTS: &[&str] = &[
     "{\"id\":\"007\",\"n\":[1,{}]}\r\n\r\n{\"id\":1e3}\r\n",
     "{\"id\":{\"$oid\":\"65f0\"},\"n\":1}\n",
-    "// people\n[\n  {\"id\": \"a\\\"]\", \"b\": {}},\n  {'id': 2},\n]\n",
+    "// people\n[\n  {\"id\": \"a\\\"]\", \"b\": {}},\n  {\"id\": 2},\n]\n",
     "[{\"id\":1,\"key\":\"a\",\"flags\":0,\"value\":\"AA==\"}]",
     "{\n  \"id\": 1\n}\n{\n  \"id\": 2\n}\n",
 ];
@@ -63,7 +63,8 @@ const TABLES: &[&str] = &[
     "id, n\n\"a\" , 2\n",
 ];
 const ESCAPED_TABLES: &[&str] =
-    &["1,say \\\"hi\\\"\r\n2,\"a, \\\"b\\\"\"\r\n", "a\\;b;c:\\\\d\\\n\\n\n", "sep=|\nID|n\n1|\"\"\"\"\n"];
+    &["1,say \\\"hi\\\"\r\n2,\"a, \\\"b\\\"\"\r\n", "a\\;b;c:\\\\d\\\n\\d\n", "sep=|\nID|n\n1|\"\"\"\"\n"];
+const CQLSH_TABLES: &[&str] = &["1,10\\\\xa0km\r\n2,\"a,\\\\n\\\\\\\\\"\r\n"];
 const COMPOSITE_KEYS: &[&str] = &[
     "a,b\nx:y,z\nx,y:z\nx\\,:y\nx\\:,y\n",
     "{\"a\":\"x:\",\"b\":\"y\"}\n{\"a\":\"x\",\"b\":\":y\"}\n{\"a\":\"x\\\\\",\"b\":\":y\"}\n",
@@ -90,6 +91,11 @@ pub(super) fn targets() -> Vec<Target> {
             "load-escaped-tables",
             || seeds(ESCAPED_TABLES),
             |input, probe| check(input, probe, r"--key id --columns id,n --escape \"),
+        ),
+        target(
+            "load-cqlsh-tables",
+            || seeds(CQLSH_TABLES),
+            |input, probe| check(input, probe, "--key id --columns id,n --backslashes cqlsh"),
         ),
         target("load-composite-keys", || seeds(COMPOSITE_KEYS), check_composite_keys),
     ]
@@ -138,9 +144,7 @@ fn check(input: &[u8], probe: &mut Probe, flags: &str) -> Result<Outcome, String
         Ok(entries) => entries,
         Err(error) => return Ok(Outcome::Rejected(outcome_class(&error.reason.chars().take(16).collect::<String>(), &[]))),
     };
-    // Without a byte order mark, zero bytes could make the input itself UTF-16.
     if let Ok(text) = std::str::from_utf8(input)
-        && !text.contains('\0')
         && read_all(&utf16(text.strip_prefix('\u{feff}').unwrap_or(text)), &options).as_ref() != Ok(&entries)
     {
         return Err("the same text in UTF-16 is read differently".into());

@@ -3,8 +3,8 @@
 use super::super::{Outcome, Probe, Target, outcome_class};
 use super::{lines, no_fix_up, no_structure};
 use bytes::Bytes;
-use henge::message::Found;
-use henge::unstable::cli::load_lines::parse_line;
+use henge::message::{Body, Found};
+use henge::unstable::cli::load_input::{Content, parse_record};
 use henge::unstable::limits::DOCUMENT_PATH_BYTES_MAX;
 use henge::unstable::ops::{Filter, FilterError};
 use henge::unstable::vclock::{
@@ -296,28 +296,28 @@ fn quoted(text: &str) -> String {
 }
 
 fn check_line(input: &[u8], probe: &mut Probe) -> Result<Outcome, String> {
-    let line = match probe.decode(|| parse_line(input)) {
-        Err(error) => {
-            let reason = outcome_class(&error.reason, &[]);
-            let width = String::from_utf8_lossy(input).chars().count();
-            // The column must be within the line or just past its end.
-            return if (1..=width + 1).contains(&error.column) { Ok(Outcome::Rejected(reason)) } else { Err(error.to_string()) };
-        }
-        Ok(None) => return Ok(Outcome::Accepted(outcome_class("blank", &[]))),
-        Ok(Some(line)) => line,
+    let Ok(text) = std::str::from_utf8(input) else { return Ok(Outcome::Rejected(outcome_class("no text", &[]))) };
+    let record = match probe.decode(|| parse_record(text, 1)) {
+        Ok(record) => record,
+        // The offset must be within the line or just past its end.
+        Err((at, reason)) if !text.is_char_boundary(at) => return Err(format!("offset {at}: {reason}")),
+        Err((_, reason)) => return Ok(Outcome::Rejected(outcome_class(&reason.chars().take(24).collect::<String>(), &[]))),
     };
-    for equivalent in
-        [format!("{} : {}", quoted(&line.key), line.json), format!("{{\"value\":{},\"key\":{}}}\r\n", line.json, quoted(&line.key))]
-    {
-        if parse_line(equivalent.as_bytes()) != Ok(Some(line.clone())) {
-            return Err(format!("{equivalent:?} does not parse as {line:?}"));
+    let (Ok(key), Content::Body(Body::Json(json))) = (std::str::from_utf8(&record.key), &record.content) else {
+        return Ok(Outcome::Accepted(outcome_class("no document", &[])));
+    };
+
+    let json = std::str::from_utf8(json).map_err(|error| format!("{record:?}: {error}"))?;
+    for equivalent in [format!("{} : {json}", quoted(key)), format!("{{\"value\":{json},\"key\":{}}}\r\n", quoted(key))] {
+        if !parse_record(&equivalent, 1).is_ok_and(|other| other.key == record.key && other.content == record.content) {
+            return Err(format!("{equivalent:?} does not parse as {record:?}"));
         }
     }
-    match leaves_from_json(line.json.as_bytes(), &Path::ROOT) {
+    match leaves_from_json(json.as_bytes(), &Path::ROOT) {
         Err(error @ (DocumentError::Syntax { .. } | DocumentError::TooDeep { .. })) => {
-            Err(format!("{:?} is refused by the store: {error}", line.json))
+            Err(format!("{json:?} is refused by the store: {error}"))
         }
-        _ => Ok(Outcome::Accepted(outcome_class("line", &[line.key.len(), line.json.len()]))),
+        _ => Ok(Outcome::Accepted(outcome_class("line", &[key.len(), json.len()]))),
     }
 }
 
