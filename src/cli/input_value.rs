@@ -5,9 +5,11 @@
 //! * Any other text is a string: `hello` is equivalent to `"hello"`.
 
 use super::Exit;
+use crate::auth::text_file;
 use crate::message::Body;
 use crate::vclock::{DocumentError, Path, leaves_from_json, strip_bom};
 use bytes::Bytes;
+use std::borrow::Cow;
 
 /// Converts an argument to JSON. `path` is the target path, which counts towards the depth limit. Exit code 2 for malformed JSON, 4
 /// if a limit is exceeded.
@@ -24,8 +26,10 @@ pub(super) fn argument_json(text: &str, path: &Path) -> Result<Bytes, Exit> {
 
 /// Interprets piped input: JSON becomes a document and other input stays raw bytes. Exit codes match [`argument_json`].
 pub(super) fn piped_body(bytes: Bytes) -> Result<Body, Exit> {
-    let is_json = |text: &str| leaves_from_json(text.as_bytes(), &Path::ROOT).is_ok();
-    if let Some(text) = decode_utf16(&bytes).filter(|text| is_json(text)) {
+    // Only text that had to be converted, from UTF-16, is owned.
+    if let Some(Cow::Owned(text)) = text_file::decode(&bytes)
+        && leaves_from_json(text.as_bytes(), &Path::ROOT).is_ok()
+    {
         return Ok(Body::Json(text.into()));
     }
 
@@ -50,17 +54,6 @@ fn refuse_almost_json(bytes: &[u8]) -> Result<(), Exit> {
         return Err(Exit::new(Exit::USAGE, format!("the value resembles JSON but {cause}; nothing was written; {remedy}")));
     }
     Ok(())
-}
-
-/// Decodes UTF-16 that starts with a byte order mark, as Windows tools write it.
-fn decode_utf16(bytes: &[u8]) -> Option<String> {
-    let ([bom, units @ ..], []) = bytes.as_chunks::<2>() else { return None };
-    let unit = match bom {
-        [0xff, 0xfe] => u16::from_le_bytes,
-        [0xfe, 0xff] => u16::from_be_bytes,
-        _ => return None,
-    };
-    char::decode_utf16(units.iter().copied().map(unit)).collect::<Result<_, _>>().ok()
 }
 
 /// Accepts only valid JSON, for a merge patch. Exit codes match [`argument_json`].

@@ -8,13 +8,12 @@ use std::fs;
 /// Two lines, as `base64` writes a long one.
 const SECRET: &str = "dGhlIGZpcnN0IGxpbmU\nYW5kIHRoZSBzZWNvbmQ=\n";
 
-fn saved_forms(text: &str) -> [Vec<u8>; 6] {
+fn saved_forms(text: &str) -> [Vec<u8>; 5] {
     let windows = format!("{}\r\n \r\n", text.replace('\n', "\r\n"));
     let marked = format!("\u{feff}{windows}");
     [
         marked.encode_utf16().flat_map(u16::to_le_bytes).collect(),
         marked.encode_utf16().flat_map(u16::to_be_bytes).collect(),
-        windows.encode_utf16().flat_map(u16::to_le_bytes).collect(),
         text.replace('\n', "\r").into(),
         marked.into(),
         windows.into(),

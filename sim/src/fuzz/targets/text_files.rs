@@ -33,10 +33,6 @@ fn check(input: &[u8], probe: &mut Probe) -> Result<Outcome, String> {
         return if is_kept { Ok(Outcome::Rejected(0)) } else { Err("binary contents were changed".into()) };
     };
 
-    // Zeros may make valid UTF-8 look like broken UTF-16, which counts as binary.
-    if normalized == input && input.contains(&0) {
-        return Ok(Outcome::Rejected(1));
-    }
     if text.contains('\r') || text.starts_with(MARK) {
         return Err(format!("{text:?} has a carriage return or a byte order mark"));
     }
