@@ -132,6 +132,8 @@ def main() -> None:
     searching.add_argument("file")
     searching.add_argument("query")
     args = parser.parse_args()
+    # A document may have an integer of any length, and Python by default converts only those of up to 4,300 digits.
+    sys.set_int_max_str_digits(0)
 
     try:
         db = sqlite3.connect(args.file)

@@ -81,5 +81,14 @@ async fn the_search_index_ends_equal_to_a_scan_after_it_and_its_peer_are_killed(
     let db = Db::from(cluster.client().await);
     db.delete("note:5").await.unwrap();
     until_equal(&cluster, &db, &mut follow(&cluster), 18).await;
+
+    let huge = format!("[{}, \"huge\"]", "7".repeat(4_301));
+    cluster.peers[0].http().send_json("PUT", "/doc/note:huge", &huge).await.ok();
+    let mut follower = follow(&cluster);
+    until("a document with a long integer", async || {
+        assert!(follower.exit_status().is_none(), "{}", follower.stderr());
+        run(&mut python(&cluster, &[SCRIPT, "search", "index.db", "huge"])).await.stdout.starts_with("note:huge").then_some(())
+    })
+    .await;
     cluster.check_events();
 }
