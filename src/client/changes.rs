@@ -1,12 +1,11 @@
 //! Sends a request for a page of the change feed.
 
 use super::channel::{CallError, Channel};
-use super::handle::{AttemptResult, Client, describe_call_error};
-use super::request::failure;
+use super::handle::{AttemptResult, Client};
 use super::routing::{Routed, Target};
-use crate::limits::{CURSOR_BYTES_MAX, KEY_BYTES_MAX, REQUEST_DEADLINE_MS};
+use crate::limits::REQUEST_DEADLINE_MS;
 use crate::message::changes::{ChangesReply, ChangesRequest, ChangesResult, Subject};
-use crate::message::{Failure, FailureKind, Reply, Request};
+use crate::message::{Failure, Reply, Request};
 use crate::ops::Follower;
 use crate::system::wall_ms;
 use std::time::Duration;
@@ -23,22 +22,10 @@ impl Client {
     ///
     /// This machine's clock only schedules refreshes, and each reply corrects it. The peers decide what has expired.
     pub(crate) async fn next_changes(&self, follower: &Follower) -> Result<(ChangesReply, u64), Failure> {
-        let reply = self.changes(follower.next_request(wall_ms())).await?;
-        Ok((reply, wall_ms()))
-    }
-
-    async fn changes(&self, mut request: ChangesRequest) -> Result<ChangesReply, Failure> {
-        // An oversized frame would make the peer close a connection that other requests share.
-        let names = request.refresh.iter().chain([request.subject.as_bytes()]);
-        if names.map(|name| name.len()).max() > Some(KEY_BYTES_MAX) {
-            return Err(failure(FailureKind::TooLarge, format!("a key or prefix must be at most {KEY_BYTES_MAX} bytes")));
-        }
-        if request.cursor.len() > CURSOR_BYTES_MAX {
-            return Err(failure(FailureKind::BadRequest, format!("a cursor has at most {CURSOR_BYTES_MAX} bytes")));
-        }
-
+        let mut request = follower.next_request(wall_ms());
         let timeout = wait_of(&request) + WORK_TIME;
-        self.route(&mut request, timeout).await
+        let reply = self.route(&mut request, timeout).await?;
+        Ok((reply, wall_ms()))
     }
 }
 
@@ -60,7 +47,7 @@ impl Routed for ChangesRequest {
             Ok(result) => AttemptResult::Response(result),
             Err(error) => {
                 client.refresh_ring();
-                AttemptResult::FailOver(describe_call_error(endpoint.address(), &error))
+                AttemptResult::without_effect(endpoint.address(), &error)
             }
         }
     }

@@ -4,7 +4,7 @@
 //! call.
 
 use super::connection::{Connection, Reader};
-use super::request::encode;
+use super::request::encode_bounded;
 use super::{ClientError, Connector};
 use crate::limits;
 use crate::message::changes::{ChangesRequest, ChangesResult};
@@ -12,7 +12,7 @@ use crate::message::{Attempt, Reply, Request, Transaction, TransactionResult};
 use crate::transport::Writer;
 use crate::wire::{
     ExtensionKind, Frame, WireError, decode_changes_reply, decode_reply, decode_slow, decode_transaction_reply,
-    encode_changes_request, encode_slow, encode_transaction,
+    encode_changes_request, encode_request, encode_slow, encode_transaction,
 };
 use bytes::BytesMut;
 use slotmap::{DefaultKey, Key, KeyData, SlotMap};
@@ -159,7 +159,7 @@ impl Channel {
 
     /// Like `call`, with a deadline.
     pub(super) fn call_until(&self, request: &Request, deadline: Instant) -> impl Future<Output = Result<Reply, CallError>> {
-        self.exchange(move |id, out| encode(id, request, out), Caller::Request, deadline)
+        self.exchange(move |id, out| encode_request(id, request, out), Caller::Request, deadline)
     }
 
     /// Like `call_until`, for a transaction.
@@ -221,7 +221,8 @@ impl Channel {
 
         let was_empty = out.is_empty();
         let (sender, response) = oneshot::channel();
-        let key = waiting.try_insert_with_key(|key| encode(key.data().as_ffi(), out).map(|()| caller(sender)));
+        let key =
+            waiting.try_insert_with_key(|key| encode_bounded(out, |out| encode(key.data().as_ffi(), out)).map(|()| caller(sender)));
         drop(state);
 
         let pending = PendingCall { shared: &self.shared, key: key.map_err(CallError::TooLarge)? };

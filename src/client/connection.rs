@@ -2,12 +2,12 @@
 
 use super::dial::{Dialed, dial, is_dismissal, refusal};
 use super::manifests::refuse_objects;
-use super::request::encode;
+use super::request::encode_bounded;
 use super::{ClientError, Connector, Options};
 use crate::limits;
 use crate::message::{Attempt, Reply, Request};
 use crate::transport::{self, Socket, Writer};
-use crate::wire::{Frame, WireError, decode_reply, take_frame};
+use crate::wire::{Frame, WireError, decode_reply, encode_request, take_frame};
 use bytes::{Buf, BytesMut};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
@@ -65,7 +65,7 @@ impl Connection {
     /// # Errors
     /// Fails if the request exceeds the frame size limit. Nothing is queued and no ID is consumed.
     pub fn send(&mut self, request: &Request) -> Result<u64, WireError> {
-        encode(self.next_id, request, &mut self.out)?;
+        encode_bounded(&mut self.out, |out| encode_request(self.next_id, request, out))?;
         self.next_id += 1;
         Ok(self.next_id - 1)
     }

@@ -409,6 +409,17 @@ impl AttemptResult {
     }
 }
 
+impl<T> AttemptResult<Result<T, Failure>> {
+    /// The outcome of a call that has had no effect. Another peer is tried, unless the request is too large for any.
+    pub(super) fn without_effect(address: &str, error: &CallError) -> Self {
+        let reason = describe_call_error(address, error);
+        match error {
+            CallError::TooLarge(_) => AttemptResult::Response(Err(Failure::new(FailureKind::TooLarge, reason))),
+            _ => AttemptResult::FailOver(reason),
+        }
+    }
+}
+
 pub(super) fn describe_call_error(address: &str, error: &CallError) -> String {
     match error {
         CallError::TimedOut => format!("{address} did not respond in time"),

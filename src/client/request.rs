@@ -2,7 +2,7 @@
 
 use crate::limits;
 use crate::message::{Attempt, Failure, FailureKind, Reply, Request, Retry};
-use crate::wire::{WireError, encode_request};
+use crate::wire::WireError;
 use bytes::BytesMut;
 use std::time::Duration;
 
@@ -61,11 +61,15 @@ pub(super) fn failure(kind: FailureKind, message: String) -> Failure {
     Failure::new(kind, message).retry_after(0)
 }
 
-/// Appends a request to a send buffer. Rejects an oversized one, which would make the peer close a connection that other requests
+/// Appends a frame to a send buffer. Rejects an oversized one, which would make the peer close a connection that other requests
 /// share.
-pub(super) fn encode(id: u64, request: &Request, out: &mut BytesMut) -> Result<(), WireError> {
+#[inline]
+pub(super) fn encode_bounded(
+    out: &mut BytesMut,
+    encode: impl FnOnce(&mut BytesMut) -> Result<(), WireError>,
+) -> Result<(), WireError> {
     let before = out.len();
-    encode_request(id, request, out)?;
+    encode(out)?;
 
     let bytes = out.len() - before;
     if bytes > limits::REQUEST_FRAME_BYTES_MAX {

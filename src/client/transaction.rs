@@ -12,7 +12,6 @@ use tokio::time::Instant;
 impl Client {
     /// Like [`Client::transact`], but returns large objects as their manifests.
     pub(super) async fn transact_with_manifests(&self, mut transaction: Transaction) -> Result<TransactionOutcome, Failure> {
-        // An oversized frame would make the peer close a connection that other requests share.
         let bytes = transaction.bytes();
         if bytes > TRANSACTION_BYTES_MAX {
             let message = format!("a transaction of {bytes} bytes is over the limit of {TRANSACTION_BYTES_MAX}; nothing was done");
@@ -65,7 +64,7 @@ impl Routed for Transaction {
             }
             Ok(reply) => return AttemptResult::Response(reply),
             Err(error @ (CallError::Lost | CallError::TimedOut)) => describe_call_error(address, &error),
-            Err(unsent) => return AttemptResult::FailOver(describe_call_error(address, &unsent)),
+            Err(unsent) => return AttemptResult::without_effect(address, &unsent),
         };
         if !is_write {
             return AttemptResult::FailOver(reason);
