@@ -21,6 +21,7 @@ use crate::gateway::json::KeyJson;
 use crate::message::browse::KeySearch;
 use crate::message::{DatabaseId, Failure, Quorum};
 use crate::ops::Retry;
+use crate::wire::{escaped_except, escaped_json};
 use bytes::Bytes;
 use fetch::{Exported, Fetcher};
 use futures_util::TryStreamExt;
@@ -93,6 +94,8 @@ struct Summary {
 /// The output of an export that is under way.
 struct Sink<'a> {
     file: OutputFile,
+    /// Present for a terminal.
+    escape: Option<fn(&[u8]) -> String>,
     block: Vec<u8>,
     summary: &'a mut Summary,
     progress: &'a ProgressBar,
@@ -136,7 +139,14 @@ pub async fn run(args: Args, global: &GlobalArgs) -> Result<(), Exit> {
     let started = Instant::now();
     let mut summary = Summary::default();
     let progress = if is_stdout && io::stdout().is_terminal() { ProgressBar::hidden() } else { progress(None) };
-    let sink = Sink { file, block: Vec::new(), summary: &mut summary, progress: &progress };
+    let escape = if format == Format::Jsonl { escaped_json } else { |resp: &[u8]| escaped_except(resp, &['\n']) };
+    let sink = Sink {
+        escape: file.file().is_terminal().then_some(escape),
+        file,
+        block: Vec::new(),
+        summary: &mut summary,
+        progress: &progress,
+    };
     let fetcher = Fetcher { filter, client, r: args.r, retry, format, inspects: !args.no_inspect };
     let written = copy(fetcher, &args, sink).await;
     progress.finish_and_clear();
@@ -232,7 +242,10 @@ async fn copy_serial(source: &SerialSource<'_>, databases: &[DatabaseId], sink: 
 
 impl Sink<'_> {
     fn write(&mut self, bytes: &[u8]) -> Result<(), Stop> {
-        self.block.extend(bytes);
+        match self.escape {
+            Some(escape) => self.block.extend(escape(bytes).bytes()),
+            None => self.block.extend(bytes),
+        }
         self.summary.bytes += bytes.len() as u64;
 
         if self.block.len() >= BLOCK_BYTES {

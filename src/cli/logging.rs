@@ -4,7 +4,7 @@
 //! reader's terminal.
 
 use super::options::LogFormat;
-use crate::wire::{escaped, needs_escape};
+use crate::wire::{escaped, escaped_json};
 use std::io::{self, IsTerminal, Write};
 use tracing_subscriber::field::RecordFields;
 use tracing_subscriber::filter::Targets;
@@ -51,16 +51,7 @@ struct EscapedJson;
 
 impl Write for EscapedJson {
     fn write(&mut self, event: &[u8]) -> io::Result<usize> {
-        let mut line = String::with_capacity(event.len());
-        for character in String::from_utf8_lossy(event).chars() {
-            if character >= ' ' && needs_escape(character) {
-                line += &format!("\\u{:04x}", u32::from(character));
-            } else {
-                line.push(character);
-            }
-        }
-
-        io::stderr().write_all(line.as_bytes())?;
+        io::stderr().write_all(escaped_json(event).as_bytes())?;
         Ok(event.len())
     }
 

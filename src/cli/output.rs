@@ -5,7 +5,7 @@ use crate::gateway::json::{ValueJson, checksum_text};
 pub(super) use crate::gateway::text::{bytes_text, duration_text};
 use crate::message::{DatabaseId, Manifest, Value, database_suffix, key_name};
 use crate::vclock::json_text;
-use crate::wire::{escaped, escaped_except};
+use crate::wire::{escaped, escaped_except, escaped_json};
 use jsonformat::Indentation;
 use std::collections::BTreeMap;
 use std::io::{ErrorKind, IsTerminal, Write};
@@ -30,9 +30,14 @@ pub(super) fn print(bytes: &[u8]) -> Result<(), Exit> {
     }
 }
 
-/// Writes one line to standard output as it is. Unless it is JSON, the caller must pass stored text through [`escaped`].
+/// Like [`print`], for lines that may be JSON. On a terminal, it also escapes the control characters that JSON allows in a string.
+pub(super) fn print_escaping_json(lines: &[u8]) -> Result<(), Exit> {
+    if std::io::stdout().is_terminal() { print(escaped_json(lines).as_bytes()) } else { print(lines) }
+}
+
+/// Writes one line to standard output. Unless it is JSON, the caller must pass stored text through [`escaped`].
 pub(super) fn print_line(line: impl std::fmt::Display) -> Result<(), Exit> {
-    print(format!("{line}\n").as_bytes())
+    print_escaping_json(format!("{line}\n").as_bytes())
 }
 
 /// Prints a diagnostic as one escaped line on standard error, ignoring write errors.

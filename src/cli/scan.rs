@@ -93,7 +93,7 @@ pub(super) async fn run_with_client(args: Args, client: &Client, json: bool) -> 
 
         walk.retry = Retry::for_up_to(PATIENCE);
         remaining = remaining.saturating_sub(count as u64);
-        output::print(&text)?;
+        output::print_escaping_json(&text)?;
     }
 
     let is_narrowed = !args.after.is_empty() || args.before.is_some() || !args.conditions.is_empty();

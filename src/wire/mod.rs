@@ -70,7 +70,7 @@ pub(crate) use frame::{HEADER_BYTES, declared_frame_bytes};
 pub use hello::{Hello, Identity, Role, Versions, decode_hello, encode_hello};
 pub use kind::Kind;
 pub use peer::{decode_message, encode_message};
-pub(crate) use printable::{escaped, escaped_except, needs_escape, printable};
+pub(crate) use printable::{escaped, escaped_except, escaped_json, needs_escape, printable};
 pub(crate) use refused::PeerTooOld;
 pub use refused::{RefusalCode, Refused, decode_refused, encode_refused};
 pub use reply::{decode_reply, encode_reply};

@@ -29,6 +29,19 @@ pub(crate) fn escaped_except(text: &[u8], kept: &[char]) -> String {
     out
 }
 
+/// JSON text with the same meaning, in which such characters are escaped. JSON itself requires that only of those below U+0020.
+pub(crate) fn escaped_json(text: &[u8]) -> String {
+    let mut out = String::with_capacity(text.len());
+    for character in String::from_utf8_lossy(text).chars() {
+        if character >= ' ' && needs_escape(character) {
+            out += &format!("\\u{:04x}", u32::from(character));
+        } else {
+            out.push(character);
+        }
+    }
+    out
+}
+
 /// Escapes and truncates the text of an unauthenticated sender.
 pub(crate) fn printable(text: &str) -> String {
     let mut out = escaped(&text[..text.ceil_char_boundary(PRINTABLE_BYTES_MAX + 1)]);
