@@ -120,7 +120,7 @@ pub use client::db::{
     Swapped, Uploaded, ValueReader, Versioned, builder, connect,
 };
 #[doc(inline)]
-pub use message::{ETag, Quorum};
+pub use message::{ETag, Quorum, changes::PartialReset};
 pub use ops::Comparison;
 
 #[cfg(doctest)]

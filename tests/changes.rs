@@ -3,6 +3,7 @@
 mod client;
 mod example;
 mod http;
+mod listing;
 mod watch;
 
 use crate::harness::{Cluster, Frontend};

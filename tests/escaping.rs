@@ -97,5 +97,14 @@ async fn keys_and_values_are_escaped_only_for_a_terminal() {
     assert_eq!(pipe(&["get", TEXT]).await, "a\tb\n\x1b[2J\u{9b}");
     assert_eq!(pipe(&["scan"]).await, format!("{TEXT}\n"));
     assert_eq!(terminal(&["get", TEXT, "-o", "-"]).await, "a\tb\n\x1b[2J\u{9b}");
-    assert_eq!(terminal(&["scan", "--json"]).await, format!("{}\n", json!({ "key": TEXT })));
+
+    // JSON keeps its meaning.
+    let json: [&[&str]; 4] = [&["scan", "--json"], &["get", TEXT, "--json"], &["watch", "--once"], &["export"]];
+    for arguments in json {
+        let text = terminal(arguments).await;
+        assert_harmless(&text);
+        assert!(text.lines().any(|line| serde_json::from_str(line).is_ok_and(|line: Value| line["key"] == TEXT)), "{text}");
+        assert_contains(&pipe(arguments).await, &["\u{9b}"]);
+    }
+    assert_harmless(&terminal(&["export", "--format", "resp"]).await.replace("\nFORGED", ""));
 }

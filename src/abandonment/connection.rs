@@ -97,6 +97,10 @@ impl Requester for ConnectionWatch {
     fn on_lack_of_memory(&self) {
         self.has_lacked_memory.store(true, Relaxed);
     }
+
+    fn has_left(&self) -> bool {
+        self.is_closed()
+    }
 }
 
 impl fmt::Debug for ConnectionWatch {

@@ -17,13 +17,18 @@ pub use interruptions::Interruptions;
 use std::fmt::Debug;
 use std::sync::Arc;
 
-/// The client that waits for a write.
+/// The client that waits for a write, or for changes.
 pub trait Requester: Debug + Send + Sync {
     /// True if its writes must no longer begin. It then stays true.
     fn has_given_up(&self) -> bool;
 
     /// Records that a request waits for memory that other connections hold. They may keep it for longer than this client waits.
     fn on_lack_of_memory(&self) {}
+
+    /// True if it has closed its sending side, which ends a wait for changes. It may be a system call.
+    fn has_left(&self) -> bool {
+        false
+    }
 }
 
 /// A [`Requester`] that a call carries into the peer.

@@ -1135,6 +1135,12 @@ rules! {
     UnreadKeyDropped("unread_key_dropped", "coordinator", Gate),
     /// A delivered key settles ahead of the listing.
     UnlistedKeySettles("unlisted_key_settles", "coordinator", Gate),
+    /// The partitions that a consumer has listed get no turn until its whole listing has ended.
+    ListedPartitionsWait("listed_partitions_wait", "coordinator", Gate),
+    /// A page has `as_of` although an owner has named only a part of its changes.
+    BookmarkIsCurrent("bookmark_is_current", "coordinator", Gate),
+    /// A partition that no owner can continue is listed again, and its keys stay in the consumer's copy.
+    PartialResetUnreported("partial_reset_unreported", "coordinator", Gate),
     /// The feed asks only the owners that serve reads during a ring change.
     FutureOwnersUnasked("future_owners_unasked", "peer", Gate),
     /// A request for changes waits although a notice has arrived during its comparison.

@@ -1,4 +1,4 @@
-//! Signal handling of `serve` and `up`. Other commands keep the default actions.
+//! Signal handling of `serve`, `up` and `watch --exec`. Other commands keep the default actions.
 
 use super::Exit;
 use tokio::signal::unix::{Signal, SignalKind, signal};

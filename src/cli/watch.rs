@@ -1,25 +1,27 @@
 //! `henge watch`: prints the keys under a prefix and then their changes, as JSON lines.
 
+mod command;
 mod state;
 
 use super::key_path::sharded_name;
+use super::signals::StopSignals;
 use super::{Exit, GlobalArgs, output};
-use crate::client::Client;
+use crate::client::{Client, ClientError};
 use crate::gateway::http::EventJson;
 use crate::limits::CHANGES_WAIT_MS;
 use crate::message::changes::{ChangesReply, Subject};
 use crate::message::{Failure, FailureKind};
-use crate::ops::{FollowedPage, Follower, Retry, is_transient};
+use crate::ops::{FollowedPage, Follower, Retry};
+use crate::ring::partition_of;
 use crate::system::SystemRuntime;
 use bytes::Bytes;
+use command::PageCommand;
+use serde::Serialize;
 use serde_json::json;
 use state::StateFile;
 use std::ffi::{OsStr, OsString};
 use std::path::PathBuf;
-use std::process::Stdio;
 use std::time::Duration;
-use tokio::io::AsyncWriteExt;
-use tokio::process::Command;
 
 /// The flags of `henge watch`.
 #[derive(clap::Args, Clone, Debug)]
@@ -35,7 +37,7 @@ pub struct Args {
     /// Save the position in this file after each page, and resume from it
     #[arg(long, value_name = "FILE")]
     state: Option<PathBuf>,
-    /// Run this shell command with the lines of each page as its input; if it fails, exit without saving that page
+    /// Run this shell command for each page that has changes, with its lines as input; if it fails, exit without saving that page
     #[arg(long, value_name = "COMMAND")]
     exec: Option<OsString>,
     /// Exit after catching up
@@ -44,6 +46,20 @@ pub struct Args {
     /// Print only the newest of conflicting values
     #[arg(long)]
     lww: bool,
+    /// Report only changes, and list no keys [default: only for --key with --exec, and without --state or --once]
+    #[arg(long)]
+    from_now: bool,
+    /// Print each key's partition, and list only the partitions of a line {"reset_partitions":[…]} again
+    #[arg(long, conflicts_with = "key")]
+    partial_resets: bool,
+}
+
+#[derive(Serialize)]
+struct EventLine {
+    #[serde(flatten)]
+    event: EventJson,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    partition: Option<u16>,
 }
 
 /// The progress since the start, or since the last reset.
@@ -59,39 +75,58 @@ enum Progress {
 
 /// Follows the feed until a permanent failure, or with `--once` until it has caught up.
 pub async fn run(args: Args, global: &GlobalArgs) -> Result<(), Exit> {
+    // A command for one key reacts to its changes, unless it keeps a copy or runs once.
+    let only_reacts = args.key.is_some() && args.exec.is_some() && args.state.is_none() && !args.once;
     let mut follower = Follower::new(subject_of(&args)?);
     follower.request.last_writer_wins = args.lww;
+    follower.request.from_now = args.from_now || only_reacts;
+    follower.request.takes_partial_resets = args.partial_resets;
     let mut state = args.state.as_deref().map(|path| StateFile::open(path, &mut follower)).transpose()?;
-    let client = connect(global).await?;
+    let mut has_followed = state.as_ref().is_some_and(StateFile::is_resumed);
+
+    // A consumer may start before its cluster does.
+    let mut client = persist(async || global.connect().await).await?;
+    let mut command = args.exec.as_deref().map(|text| PageCommand::new(text, args.key.is_none()));
+    let mut signals = command.is_some().then(StopSignals::install).transpose()?;
 
     let mut progress = Progress::Starting;
     while !(args.once && progress == Progress::CaughtUp) {
         // A wait would hold back the news that nothing is left.
         follower.request.wait_ms = if progress == Progress::CaughtUp { CHANGES_WAIT_MS } else { 0 };
-        let request = async || Ok(client.next_changes(&follower).await?);
-        let (reply, received_ms) = persist(request).await.map_err(|failure| explain(failure, &args, &follower))?;
+        // A signal takes effect only here, once the command has ended and its page is saved.
+        let (reply, received_ms) = tokio::select! {
+            biased;
+            Some(signal) = async { Some(signals.as_mut()?.next().await) } => {
+                return if args.once { Err(Exit::new(Exit::REFUSED, format!("stopped by {signal} before catching up"))) } else { Ok(()) };
+            }
+            received = persist(async || next_reply(&mut client, &follower, &args, global).await) => received?,
+        };
         progress = match (&reply, progress) {
-            (ChangesReply::Gone, _) => Progress::Starting,
+            (ChangesReply::Gone | ChangesReply::PartialReset { .. }, _) => Progress::Starting,
             (ChangesReply::Page(page), Progress::Starting) => Progress::CatchingUp { target_ms: page.time_ms },
             (ChangesReply::Page(_), progress) => progress,
         };
 
-        let page = follower.on_reply(reply, received_ms);
-        let mut lines = lines_of(&page, args.lww);
-        if let Progress::CatchingUp { target_ms } = progress
-            && let Some(as_of_ms) = page.as_of_ms
-            && as_of_ms >= target_ms
-        {
+        let mut page = follower.on_reply(reply, received_ms);
+        // Without a listing, a reset says that changes were missed. None were before the first start.
+        page.is_reset &= has_followed || !follower.request.from_now;
+        has_followed |= !page.cursor.is_empty();
+
+        let partition_count = client.known_ring().filter(|_| args.partial_resets).map(|ring| ring.owners.len() as u16);
+        let mut lines = lines_of(&page, args.lww, partition_count);
+        let has_caught_up = matches!(progress, Progress::CatchingUp { target_ms } if page.as_of_ms >= Some(target_ms));
+        if has_caught_up {
             progress = Progress::CaughtUp;
-            lines += &format!("{}\n", json!({ "as_of": as_of_ms }));
+            lines += &format!("{}\n", json!({ "as_of": page.as_of_ms }));
         }
 
-        match &args.exec {
-            _ if lines.is_empty() => {}
-            Some(command) => execute(command, &lines).await?,
-            None => output::print(lines.as_bytes())?,
+        match &mut command {
+            Some(command) => command.on_page(&page, lines, has_caught_up, state.as_mut()).await?,
+            None => output::print_escaping_json(lines.as_bytes())?,
         }
-        if let Some(state) = &mut state {
+        if let Some(state) = &mut state
+            && !command.as_ref().is_some_and(PageCommand::holds_reset)
+        {
             state.save(&page, &follower)?;
         }
     }
@@ -107,28 +142,50 @@ fn subject_of(args: &Args) -> Result<Subject, Exit> {
     }
 }
 
-/// A consumer may start before its cluster does.
-async fn connect(global: &GlobalArgs) -> Result<Client, Exit> {
-    let attempt = async || match global.connect().await {
-        Err(Exit { code: Exit::UNAVAILABLE, message }) => Err(Failure::new(FailureKind::Unavailable, message.unwrap_or_default())),
-        lasting => Ok(lasting),
-    };
-    persist(attempt).await?
+async fn next_reply(
+    client: &mut Client,
+    follower: &Follower,
+    args: &Args,
+    global: &GlobalArgs,
+) -> Result<(ChangesReply, u64), Exit> {
+    let mut received = client.next_changes(follower).await;
+    if args.partial_resets && client.known_ring().is_none() {
+        received = received.and(Err(Failure::new(FailureKind::Unavailable, "no peer has sent the ring")));
+    }
+    if received.as_ref().is_err_and(|failure| failure.kind == FailureKind::Unavailable) {
+        reconnect(client, global).await?;
+    }
+    received.map_err(|failure| explain(failure, args, follower))
 }
 
-/// Repeats an attempt for as long as its failure is transient, and reports the first.
-async fn persist<T>(attempt: impl AsyncFn() -> Result<T, Failure>) -> Result<T, Failure> {
+/// Peers that refuse a token or a certificate look like an outage. Reads those files again, and fails if they are still refused.
+async fn reconnect(client: &mut Client, global: &GlobalArgs) -> Result<(), Exit> {
+    // A pipe can be read only once.
+    let connector = global.connector().unwrap_or_else(|_| client.connector().clone());
+    let mut addresses = global.peer.clone();
+    addresses.extend(client.known_ring().iter().flat_map(|ring| &ring.members).map(|member| member.address.clone()));
+
+    match Client::connect_with(&addresses, connector).await {
+        Ok(renewed) if renewed.known_ring().is_some() => *client = renewed,
+        Err(refusal @ ClientError::Refused { .. }) => return Err(refusal.into()),
+        _ => {}
+    }
+    Ok(())
+}
+
+/// Repeats an attempt for as long as the cluster is unavailable, and reports the first failure.
+async fn persist<T>(mut attempt: impl AsyncFnMut() -> Result<T, Exit>) -> Result<T, Exit> {
     let mut retry = Retry::for_up_to(Duration::MAX);
     let mut is_reported = false;
     loop {
-        let failure = match attempt().await {
-            Err(failure) if is_transient(&failure) => failure,
+        let message = match attempt().await {
+            Err(Exit { code: Exit::UNAVAILABLE, message }) => message.unwrap_or_default(),
             result => return result,
         };
         if !std::mem::replace(&mut is_reported, true) {
-            output::eprint_line(format!("henge: retrying until it succeeds: {}", failure.message));
+            output::eprint_line(format!("henge: retrying until it succeeds: {message}"));
         }
-        retry.after(&SystemRuntime, failure).await?;
+        retry.after(&SystemRuntime, Failure::new(FailureKind::Unavailable, message)).await?;
     }
 }
 
@@ -143,24 +200,12 @@ fn explain(failure: Failure, args: &Args, follower: &Follower) -> Exit {
     }
 }
 
-fn lines_of(page: &FollowedPage, lww: bool) -> String {
-    let mut lines = if page.is_reset { format!("{}\n", json!({ "reset": true })) } else { String::new() };
-    for (key, found) in &page.events {
-        lines += &output::raw_json(&EventJson::new(key, found.as_ref(), lww));
-        lines.push('\n');
-    }
-    lines
-}
-
-async fn execute(command: &OsStr, lines: &str) -> Result<(), Exit> {
-    let failed = |reason: String| {
-        Exit::new(Exit::REFUSED, format!("the command of --exec failed ({reason}); with --state, the next run repeats its page"))
-    };
-    let spawned = Command::new("sh").arg("-c").arg(command).stdin(Stdio::piped()).spawn();
-    let mut child = spawned.map_err(|error| failed(error.to_string()))?;
-
-    // A command need not read its input. Dropping the pipe ends that.
-    let _ = child.stdin.take().expect("it is piped").write_all(lines.as_bytes()).await;
-    let status = child.wait().await.map_err(|error| failed(error.to_string()))?;
-    if status.success() { Ok(()) } else { Err(failed(status.to_string())) }
+fn lines_of(page: &FollowedPage, lww: bool, partition_count: Option<u16>) -> String {
+    let reset = page.is_reset.then(|| json!({ "reset": true }).to_string());
+    let partial_reset = page.partial_reset.as_ref().map(|reset| json!({ "reset_partitions": reset.partitions }).to_string());
+    let events = page.events.iter().map(|(key, found)| {
+        let partition = partition_count.map(|count| partition_of(key, count).0);
+        output::raw_json(&EventLine { event: EventJson::new(key, found.as_ref(), lww), partition })
+    });
+    reset.into_iter().chain(partial_reset).chain(events).map(|line| line + "\n").collect()
 }

@@ -37,11 +37,19 @@ pub const PROTOCOL: u16 = 10;
 pub const PROTOCOL_MIN: u16 = 9;
 /// The protocol from which entries may name their [whole values](crate::vclock::Whole), and directories have format 9.
 const PROTOCOL_WHOLES: u16 = 10;
+/// The protocol from which an owner may name a partition's changes in several answers.
+const PROTOCOL_BOOKMARKS: u16 = 10;
 
 impl RingConfig {
     /// True if no member or directory can still belong to a release that merges whole values by field.
     #[inline]
     pub fn keeps_wholes(&self) -> bool {
         self.protocol >= PROTOCOL_WHOLES
+    }
+
+    /// True if every member understands the change feed's bookmarks.
+    #[cfg(feature = "server")]
+    pub(crate) fn has_bookmarks(&self) -> bool {
+        self.protocol >= PROTOCOL_BOOKMARKS
     }
 }

@@ -1,8 +1,8 @@
 //! The change feed: a consumer's request and its page, and the messages with which a coordinator compares a cursor with the owners.
 
 use super::{Failure, Found, OperationId};
-use crate::ring::PartitionId;
 use crate::ring::database::prefix_covers;
+use crate::ring::{PartitionId, partition_of};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use smallvec::SmallVec;
@@ -31,6 +31,12 @@ pub struct ChangesRequest {
     pub refresh: Vec<Bytes>,
     /// True if the events have one value in place of siblings.
     pub last_writer_wins: bool,
+    /// True if no keys are to be listed. This field and the next follow the request in its frame, where protocol 9 ignores them.
+    #[serde(skip)]
+    pub from_now: bool,
+    /// True if the consumer understands [`ChangesReply::PartialReset`].
+    #[serde(skip)]
+    pub takes_partial_resets: bool,
 }
 
 /// The response to a [`ChangesRequest`].
@@ -43,6 +49,22 @@ pub enum ChangesReply {
     Page(ChangesPage),
     /// No reachable owner can lead from the cursor to its own state. The consumer must start again with an empty copy.
     Gone,
+    /// Like `Gone`, for some partitions. The consumer removes their keys from its copy, and then saves the cursor.
+    PartialReset {
+        /// The partitions.
+        reset: PartialReset,
+        /// The cursor for the next request.
+        cursor: Bytes,
+    },
+}
+
+/// The partitions whose keys a consumer must remove from its copy. The feed then lists them again.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct PartialReset {
+    /// Their numbers, in ascending order.
+    pub partitions: Vec<u16>,
+    /// How many partitions the cluster has.
+    pub partition_count: u16,
 }
 
 /// The consumer applies the events, and then saves the cursor.
@@ -93,7 +115,7 @@ pub struct Question {
 pub struct PartitionQuestion {
     /// The partition.
     pub partition: PartitionId,
-    /// The states that the consumer's copy equals. Each is the sum of the hashes of the subject's keys at a replica.
+    /// The states that the consumer's copy equals. Each is the sum of the hashes of the subject's keys at a replica, or a bookmark.
     pub fingerprints: SmallVec<u64, 1>,
     /// The keys that those states describe.
     pub listed: Listed,
@@ -140,6 +162,16 @@ pub struct Difference {
     pub keys: Vec<(Bytes, u64)>,
     /// How far the listing gets with them.
     pub listed: Listed,
+    /// Present if further keys have changed. The cursor takes it in place of the fingerprint, and only this owner can continue it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub bookmark: Option<u64>,
+}
+
+impl PartialReset {
+    /// True if a key is in one of the partitions.
+    pub fn covers(&self, key: &[u8]) -> bool {
+        self.partition_count.is_power_of_two() && self.partitions.binary_search(&partition_of(key, self.partition_count).0).is_ok()
+    }
 }
 
 impl Subject {
@@ -173,5 +205,10 @@ impl ReplicaView {
     /// The keys in its difference.
     pub fn keys(&self) -> &[(Bytes, u64)] {
         self.difference.as_ref().map_or(&[], |difference| &difference.keys)
+    }
+
+    /// The bookmark in its difference.
+    pub fn bookmark(&self) -> Option<u64> {
+        self.difference.as_ref()?.bookmark
     }
 }

@@ -1,9 +1,9 @@
 //! A consumer of the change feed: its cursor, and the times at which the values of its copy expire.
 
-use crate::broken::mutant;
+use crate::broken::{mutant, unless_mutant};
 use crate::limits::{CHANGES_KEY_BYTES_MAX, CHANGES_PAGE_KEYS_MAX, CHANGES_WAIT_MS};
 use crate::message::Found;
-use crate::message::changes::{ChangesPage, ChangesReply, ChangesRequest, Subject};
+use crate::message::changes::{ChangesPage, ChangesReply, ChangesRequest, PartialReset, Subject};
 use crate::vclock::ExpiresAt;
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
@@ -20,10 +20,12 @@ pub struct Follower {
     offset_ms: i64,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct FollowedPage {
     /// True if the consumer must first empty its copy.
     pub is_reset: bool,
+    /// The keys that it must first remove, if its request takes partial resets.
+    pub partial_reset: Option<PartialReset>,
     pub events: Vec<(Bytes, Option<Found>)>,
     /// Empty if the next page is a reset.
     pub cursor: Bytes,
@@ -41,6 +43,8 @@ impl Follower {
             wait_ms: CHANGES_WAIT_MS,
             refresh: Vec::new(),
             last_writer_wins: false,
+            from_now: false,
+            takes_partial_resets: false,
         };
         Follower { request, due_ms: BTreeMap::new(), by_time: BTreeSet::new(), offset_ms: 0 }
     }
@@ -86,14 +90,19 @@ impl Follower {
     /// Handles the reply to [`Follower::next_request`].
     pub fn on_reply(&mut self, reply: ChangesReply, wall_ms: u64) -> FollowedPage {
         let is_reset = self.request.cursor.is_empty();
-        let ChangesReply::Page(ChangesPage { events, cursor, as_of_ms, time_ms }) = reply else {
-            // The copy stays until the consumer has dropped its cursor. After a crash, that might otherwise be accepted again.
-            let mut is_reset = false;
-            mutant!(ResetUnannounced, is_reset = true);
-            self.request.cursor = Bytes::new();
-            self.due_ms.clear();
-            self.by_time.clear();
-            return FollowedPage { is_reset, events: Vec::new(), cursor: Bytes::new(), as_of_ms: None };
+        let ChangesPage { events, cursor, as_of_ms, time_ms } = match reply {
+            ChangesReply::Page(page) => page,
+            ChangesReply::PartialReset { reset, cursor } => {
+                self.request.cursor = cursor.clone();
+                return FollowedPage { partial_reset: Some(reset), cursor, ..FollowedPage::default() };
+            }
+            ChangesReply::Gone => {
+                self.request.cursor = Bytes::new();
+                self.due_ms.clear();
+                self.by_time.clear();
+                // The copy stays until the consumer has dropped its cursor. After a crash, that might otherwise be accepted again.
+                return FollowedPage { is_reset: unless_mutant!(ResetUnannounced, false, true), ..FollowedPage::default() };
+            }
         };
 
         for (key, found) in &events {
@@ -102,12 +111,10 @@ impl Follower {
         self.offset_ms = time_ms.wrapping_sub(wall_ms).cast_signed();
         self.request.cursor = cursor.clone();
 
-        let mut next_refresh = self.by_time.first();
-        mutant!(AsOfIgnoresExpiry, next_refresh = None);
-        let as_of_ms = match next_refresh {
+        let as_of_ms = match unless_mutant!(AsOfIgnoresExpiry, self.by_time.first(), None) {
             Some((due_ms, _)) => as_of_ms.and_then(|as_of_ms| Some(as_of_ms.min(due_ms.checked_sub(1)?))),
             None => as_of_ms,
         };
-        FollowedPage { is_reset, events, cursor, as_of_ms }
+        FollowedPage { is_reset, partial_reset: None, events, cursor, as_of_ms }
     }
 }

@@ -17,6 +17,19 @@ impl CloseProbe {
     pub(crate) fn is_closed(&self) -> bool {
         self.0.upgrade().is_none_or(|half| has_hung_up(OwnedWriteHalf::as_ref(&half)))
     }
+
+    /// Completes once it [is closed](CloseProbe::is_closed). Nobody else may read meanwhile.
+    #[cfg(feature = "server")]
+    pub(crate) async fn closed(&self) {
+        /// Input that precedes the close keeps the socket readable, so that only polling finds the close.
+        const POLL_INTERVAL: std::time::Duration = std::time::Duration::from_millis(100);
+
+        let Some(half) = self.0.upgrade() else { return };
+        let tcp: &TcpStream = OwnedWriteHalf::as_ref(&half);
+        while tcp.peek(&mut [0]).await.is_ok() && !has_hung_up(tcp) {
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+    }
 }
 
 /// True if input has arrived, even if the runtime has yet to notice.

@@ -26,6 +26,9 @@ impl Saved {
             self.events.clear();
             self.resets += 1;
         }
+        if let Some(reset) = &page.partial_reset {
+            self.events.retain(|key, _| !reset.covers(key));
+        }
         for event in page.events.iter().cloned() {
             _ = if event.is_deleted { self.events.remove(&event.key) } else { self.events.insert(event.key.clone(), event) };
         }
@@ -142,4 +145,39 @@ async fn the_feed_announces_a_reset() {
     assert!(!page.is_reset && page.events.is_empty() && page.cursor.is_empty(), "{page:?}");
     saved.follow(|| db.changes(""), "b=1").await;
     assert_eq!(saved.resets, 2);
+}
+
+#[tokio::test]
+async fn a_partial_reset_lists_only_the_partition_that_is_gone() {
+    let (mut cluster, db) = start("changes-partial", 1).await;
+    for key in ["{a}1", "{a}2", "{b}1"] {
+        db.put(key, "1").await.unwrap();
+    }
+    let mut saved = Saved::default();
+    saved.follow(|| db.changes("").partial_resets(), "{a}1=1 {a}2=1 {b}1=1").await;
+
+    delete_unlogged(&mut cluster, "{a}1").await;
+    let db = Db::from(cluster.client().await);
+    // A program that knows no partial resets gets a whole one, also from a cursor that is about to have one.
+    saved.cursor = saved.resume(db.changes("").partial_resets()).next().await.unwrap().cursor;
+    assert!(!saved.cursor.is_empty() && saved.resume(db.changes("")).next().await.unwrap().cursor.is_empty());
+
+    saved.events.get_mut(&b"{b}1"[..]).unwrap().values = vec!["untouched".into()];
+    saved.follow(|| db.changes("").partial_resets(), "{a}2=1 {b}1=untouched").await;
+    assert_eq!(saved.resets, 1);
+}
+
+#[tokio::test]
+async fn a_feed_that_starts_now_reports_only_later_changes() {
+    let (_cluster, db) = start("changes-now", 3).await;
+    for key in ["a1", "a2", "a3"] {
+        db.put(key, "old").quorum(henge::Quorum::All).await.unwrap();
+    }
+    let mut saved = Saved::default();
+    saved.follow(|| db.changes("a").starting_now(), "").await;
+    db.put("a2", "new").await.unwrap();
+    saved.follow(|| db.changes("a").starting_now(), "a2=new").await;
+
+    let oversized = db.changes("a").resume(vec![0; 3 << 20], []).next().await.unwrap_err();
+    assert_contains(&oversized.to_string(), &["frame"]);
 }

@@ -2,9 +2,10 @@
 
 use super::{delete_unlogged, form, start};
 use crate::harness::http::{Endpoint, Request, Response, begin};
-use crate::harness::{Cluster, TIMEOUT, machine};
+use crate::harness::{Cluster, TIMEOUT, machine, until};
 use serde_json::{Value, json};
 use std::io::Write;
+use std::net::Shutdown;
 use std::time::{Duration, Instant};
 use tokio::task::JoinSet;
 
@@ -47,7 +48,11 @@ async fn events_are_batch_results_and_only_a_cursor_of_the_same_feed_is_continue
         assert_eq!(json!(catch_up(&http, &format!("/changes{query}"), &mut request).await), read["results"]);
     }
 
+    let mut from_now = json!({"prefix": "a:", "from_now": true, "wait": 0});
+    assert_eq!(catch_up(&http, "/changes", &mut from_now).await, [] as [Value; 0]);
+
     db.delete("a:large").await.unwrap();
+    assert_eq!(catch_up(&http, "/changes", &mut from_now).await, [json!({"key": "a:large", "status": 404})]);
     db.put("a:lease", "x").ttl(Duration::from_secs(600)).await.unwrap();
     request["refresh"] = json!(["a:missing"]);
     let announcing = post(&http, &request).await.ok().json();
@@ -81,7 +86,7 @@ async fn events_are_batch_results_and_only_a_cursor_of_the_same_feed_is_continue
 }
 
 #[tokio::test]
-async fn half_of_the_connections_may_wait_until_a_change_or_a_shutdown() {
+async fn half_of_the_connections_may_wait_until_they_leave_or_a_change_or_a_shutdown_comes() {
     /// With so few descriptors, a frontend takes 64 connections.
     const WRAPPER: [&str; 3] = ["sh", "-c", r#"ulimit -n 256 && exec "$0" "$@""#];
     const WAITING_MAX: usize = 32;
@@ -91,6 +96,25 @@ async fn half_of_the_connections_may_wait_until_a_change_or_a_shutdown() {
     let (mut cluster, _) = form(cluster).await;
     let http = cluster.peers[0].http();
     let mut request = json!({"key": "a", "wait": 60});
+
+    catch_up(&http, "/changes", &mut request).await;
+    let wait = Request::new("POST /changes").header("Host", "localhost").header("Content-Type", "application/json");
+    let wait = wait.body(request.to_string());
+    let mut leaving = Vec::from_iter((0..=WAITING_MAX).map(|_| begin(&http.0, &wait)));
+    let has_response = |socket: &std::net::TcpStream| {
+        socket.set_nonblocking(true).unwrap();
+        let has_response = socket.peek(&mut [0]).is_ok();
+        socket.set_nonblocking(false).unwrap();
+        has_response
+    };
+    let refused = until("a refusal", async || leaving.iter().position(has_response)).await;
+    Response::read(&mut leaving.remove(refused)).unwrap().assert_status(503, "overloaded");
+    // The peer cannot tell this from a close. The waits below need every place that these have had.
+    for mut socket in leaving {
+        socket.shutdown(Shutdown::Write).unwrap();
+        socket.set_read_timeout(Some(TIMEOUT / 2)).unwrap();
+        assert_eq!(Response::read(&mut socket).unwrap().ok().json()["events"], json!([]));
+    }
 
     for stops in [false, true] {
         catch_up(&http, "/changes", &mut request).await;

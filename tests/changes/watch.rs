@@ -34,8 +34,11 @@ async fn the_state_file_advances_only_past_pages_that_were_handled() {
     assert_eq!(once(&cluster, "state", &["a"], 0).await.0, "reset a1=1 a2=1 as_of");
     assert_eq!(once(&cluster, "state", &["a"], 0).await.0, "as_of");
     assert_eq!(once(&cluster, "of-key", &["--key", "a1"], 0).await.0, "reset a1=1 as_of");
+    assert_eq!(once(&cluster, "from-now", &["a", "--from-now"], 0).await.0, "as_of");
+    assert_eq!(once(&cluster, "state", &["a", "--exec", "false"], 0).await.0, "");
 
     db.delete("a1").await.unwrap();
+    assert_eq!(once(&cluster, "from-now", &["a", "--from-now"], 0).await.0, "a1=gone as_of");
     let (handled, error) = once(&cluster, "state", &["a", "--exec", "cat; exit 9"], 4).await;
     assert!(handled.starts_with("a1=gone") && error.contains("exit status: 9"), "{handled}: {error}");
     // The saved cursor announces only the delete, and has an `as_of` from before this write.
@@ -51,6 +54,7 @@ async fn the_state_file_advances_only_past_pages_that_were_handled() {
     delete_unlogged(&mut cluster, "a2").await;
     assert_eq!(once(&cluster, "state", &["a", "--exec", "head -1; false"], 4).await.0, "reset");
     assert_eq!(once(&cluster, "state", &["a"], 0).await.0, "reset a3=2 as_of");
+    assert_eq!(once(&cluster, "from-now", &["a", "--from-now", "--exec", "cat"], 0).await.0, "reset as_of");
 
     let (other, _) = start("changes-state-other", 1).await;
     let saved = std::fs::read_to_string(cluster.folder.path().join("state")).unwrap();
@@ -95,4 +99,78 @@ async fn a_watch_outlasts_a_frozen_peer_a_killed_one_and_an_outage() {
 
     assert_eq!(watch.stdout().matches("reset").count(), 1);
     assert!(watch.exit_status().is_none(), "{}", watch.stderr());
+}
+
+#[tokio::test]
+async fn a_partial_reset_names_the_partitions_of_the_keys_to_remove() {
+    let (mut cluster, db) = start("changes-watch-partial", 1).await;
+    for key in ["{a}1", "{a}2", "{b}1"] {
+        db.put(key, "1").await.unwrap();
+    }
+    let state = cluster.folder.path().join("state").display().to_string();
+    let address = cluster.peers[0].address.clone();
+    let watch = async || henge(&["watch", "--once", "--partial-resets", "--state", &state, "--peer", &address]).await.stdout;
+    let first: Value = serde_json::from_str(watch().await.lines().find(|line| line.contains("{a}1")).unwrap()).unwrap();
+
+    delete_unlogged(&mut cluster, "{a}1").await;
+    let lines = watch().await;
+    assert_eq!(summary(&lines), "reset_partitions {a}2=1 as_of");
+    assert!(lines.starts_with(&format!("{{\"reset_partitions\":[{}]}}", first["partition"])), "{lines}");
+}
+
+#[tokio::test]
+async fn the_command_of_a_key_runs_once_for_each_change_and_never_for_an_empty_copy() {
+    let (cluster, db) = start("changes-exec", 1).await;
+    db.put("config", "0").await.unwrap();
+    let flags = ["--key", "config", "--exec", r#"cat; echo '{"ran":true}'"#];
+    let runs = async || once(&cluster, "state", &flags, 0).await.0.replace(" as_of", "");
+    assert_eq!([runs().await, runs().await], ["reset config=0 ran", ""]);
+    db.put("config", "1").await.unwrap();
+    assert_eq!(runs().await, "config=1 ran");
+
+    // Nothing shows when this one has started, so the key keeps changing until it is noticed.
+    let arguments = [&["watch", "--peer", &cluster.peers[0].address][..], &flags].concat();
+    let watch = Process::start(cluster.folder.path(), "watch", &Vec::from_iter(arguments.into_iter().map(String::from)));
+    until("a run", async || {
+        db.put("config", "2").await.unwrap();
+        watch.stdout().contains("ran").then_some(())
+    })
+    .await;
+    assert!(watch.stdout().starts_with(r#"{"key":"config""#), "{}", watch.stdout());
+}
+
+#[tokio::test]
+async fn no_watch_overtakes_the_command_of_one_that_was_stopped() {
+    let (cluster, db) = start("changes-signals", 1).await;
+    let path = |name: &str| cluster.folder.path().join(name).display().to_string();
+    // It also ends if the test's folder does.
+    let slow = format!("cat; while test -e {}; do sleep 0.02; done", path("busy"));
+    let arguments = ["watch", "--key", "a", "--peer", &cluster.peers[0].address, "--state", &path("state"), "--exec", &slow];
+
+    for (signal, value) in [(Signal::TERM, "first"), (Signal::KILL, "second")] {
+        db.put("a", value).await.unwrap();
+        std::fs::write(path("busy"), "").unwrap();
+        let mut watch = Process::start(cluster.folder.path(), value, &arguments.map(String::from));
+        until("the command", async || watch.stdout().contains(value).then_some(())).await;
+        watch.signal(signal);
+        assert_contains(&once(&cluster, "state", &["--key", "a"], 2).await.1, &["a command that one has started"]);
+
+        if signal == Signal::TERM {
+            assert!(watch.exit_status().is_none());
+            std::fs::remove_file(path("busy")).unwrap();
+            assert!(watch.wait().await.success());
+            assert_eq!(once(&cluster, "state", &["--key", "a"], 0).await.0, "as_of");
+        }
+    }
+    std::fs::remove_file(path("busy")).unwrap();
+    let lock = std::fs::File::open(path("state")).unwrap();
+    until("the command's end", async || lock.try_lock().ok()).await;
+    drop(lock);
+
+    // The page is repeated. What its command leaves running does not keep the lock.
+    std::fs::write(path("busy"), "").unwrap();
+    let with_server = format!("cat; ({slow}) >/dev/null 2>&1 &");
+    assert!(once(&cluster, "state", &["--key", "a", "--exec", &with_server], 0).await.0.starts_with("a=second"));
+    assert_eq!(once(&cluster, "state", &["--key", "a"], 0).await.0, "as_of");
+    std::fs::remove_file(path("busy")).unwrap();
 }

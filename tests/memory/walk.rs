@@ -119,6 +119,8 @@ async fn feed_requests(cluster: &Cluster) -> (Value, Vec<u8>) {
         wait_ms: 0,
         refresh: Vec::new(),
         last_writer_wins: false,
+        from_now: false,
+        takes_partial_resets: false,
     };
     let (mut raw, _) = crate::negotiation::client(&cluster.peers[0]).await;
     raw.send(&frame(|out| encode_changes_request(1, &request, out))).await;

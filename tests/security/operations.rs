@@ -9,7 +9,7 @@ use crate::resp_client::encoded;
 use bytes::Bytes;
 use henge::message::{Body, ClusterId, Expire, Expiry, KeyOperation, List, Mutation, Quorum, Remove, Transaction, Update};
 use henge::unstable::auth::{AccessRequest, Grant, Rights, S3Secret, TokenHash, TokenRecord};
-use henge::unstable::changes::{ChangesRequest, Subject, encode_changes_request};
+use henge::unstable::changes::{ChangesRequest, Follower, Subject, encode_changes_request};
 use henge::unstable::membership::{AdminRequest, Command, Consent, Proposal};
 use henge::unstable::message::{BrowseQuery, BrowseRequest, Form, Request, Why};
 use henge::unstable::ring::Change;
@@ -288,8 +288,7 @@ fn native() -> Vec<Operation> {
         |prefix: &'static str| List { prefix: prefix.into(), after: Bytes::new(), limit: 9, r: Quorum::Default, deadline_ms: 0 };
     let reverse = |need, list: List| operation(need, "ReverseList".into(), frame(|out| wire::encode_reverse_list(1, &list, out)));
     let changes = |need, subject| {
-        let request =
-            ChangesRequest { subject, cursor: Bytes::new(), limit: 1, wait_ms: 0, refresh: Vec::new(), last_writer_wins: false };
+        let request = ChangesRequest { limit: 1, wait_ms: 0, ..Follower::new(subject).request };
         operation(need, "ChangesRequest".into(), frame(|out| encode_changes_request(1, &request, out)))
     };
     let remove = Remove {

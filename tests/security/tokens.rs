@@ -4,6 +4,7 @@ use super::connection::{Connection, Identity, Message, Refusal};
 use super::{Site, fails, json_lines, succeeds};
 use crate::harness::http::{JSON, Request};
 use crate::harness::{Folder, Frontend, Peer, Process, assert_contains, henge, until};
+use rustix::process::Signal;
 use serde_json::{Value, json};
 
 async fn wait_for_code(site: &Site, token: &str, index: usize, code: i32) {
@@ -208,4 +209,33 @@ async fn a_revocation_ends_a_wait_for_changes() {
     assert!(matches!(&refusal, Err(Refusal::Denied(text)) if text.contains("revoked")), "{refusal:?}");
     assert_eq!(watch.wait().await.code(), Some(4));
     assert_contains(&watch.stderr(), &["token reader has been revoked"]);
+}
+
+#[tokio::test]
+async fn a_watch_whose_token_ends_during_an_outage_reads_its_file_again() {
+    let mut site = Site::formed("security-renewal", 1).await;
+    let [old, new] = [site.token("old", "--rights read").await, site.token("new", "--rights read").await];
+    let mut watches = ["renewed", "stale"].map(|name| {
+        let (ca, token_file) = (site.path("tls/ca.pem"), site.path(&format!("{name}.token")));
+        std::fs::write(&token_file, &old).unwrap();
+        let arguments = ["watch", "--peer", &site.peers[0].address, "--tls-ca", &ca, "--token-file", &token_file];
+        Process::start(site.folder.path(), name, &arguments.map(String::from))
+    });
+    for watch in &mut watches {
+        until("a consumer that has caught up", async || watch.stdout().contains("as_of").then_some(())).await;
+    }
+
+    // They see nothing of the revocation, which ends a token as its expiry does.
+    watches.iter_mut().for_each(|watch| watch.signal(Signal::STOP));
+    site.peers[0].kill().await;
+    site.start(0).await;
+    succeeds(site.as_token("admin", 0, "token revoke old").await);
+    std::fs::write(site.path("renewed.token"), new).unwrap();
+    watches.iter_mut().for_each(|watch| watch.signal(Signal::CONT));
+
+    let [renewed, stale] = &mut watches;
+    assert_eq!(stale.wait().await.code(), Some(4));
+    assert_contains(&stale.stderr(), &["revoked"]);
+    succeeds(site.as_token("admin", 0, "put later 1").await);
+    until("an event", async || renewed.stdout().contains("later").then_some(())).await;
 }

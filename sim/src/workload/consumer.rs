@@ -3,7 +3,7 @@
 use crate::rng::SimRng;
 use bytes::Bytes;
 use henge::message::Found;
-use henge::unstable::changes::{ChangesReply, Follower};
+use henge::unstable::changes::{ChangesReply, Follower, PartialReset};
 use std::collections::BTreeMap;
 
 /// A consumer whose copy and saved cursor survive its crashes.
@@ -14,18 +14,29 @@ pub(crate) struct Consumer {
     pub copy: BTreeMap<Bytes, Found>,
     /// How often it was told to start again.
     pub resets: u64,
+    pub events: usize,
+    /// A model has its own partitions.
+    pub is_covered: fn(&PartialReset, &[u8]) -> bool,
     /// The latest time that a saved page has had.
     pub as_of_ms: Option<u64>,
 }
 
 impl Consumer {
     pub fn new(follower: Follower) -> Consumer {
-        Consumer { saved: follower.clone(), follower, copy: BTreeMap::new(), resets: 0, as_of_ms: None }
+        Consumer {
+            saved: follower.clone(),
+            follower,
+            copy: BTreeMap::new(),
+            resets: 0,
+            events: 0,
+            is_covered: PartialReset::covers,
+            as_of_ms: None,
+        }
     }
 
     /// Applies a page and saves its cursor, unless it crashes first. Returns the page's `as_of` if it has got that far.
     pub fn on_reply(&mut self, reply: ChangesReply, wall_ms: u64, crash_chance: f64, rng: &mut SimRng) -> Option<u64> {
-        let is_gone = reply == ChangesReply::Gone;
+        let is_gone = !matches!(reply, ChangesReply::Page(_));
         self.resets += u64::from(is_gone);
         let mut page = self.follower.on_reply(reply, wall_ms);
 
@@ -38,6 +49,10 @@ impl Consumer {
         if page.is_reset {
             self.copy.clear();
         }
+        if let Some(reset) = &page.partial_reset {
+            self.copy.retain(|key, _| !(self.is_covered)(reset, key));
+        }
+        self.events += page.events.len();
         for (key, found) in page.events {
             self.store(key, found);
         }

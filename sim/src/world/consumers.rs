@@ -57,6 +57,7 @@ impl World {
             let mut follower = Follower::new(subject);
             follower.request.limit = *rng.pick(&[1, 3, 1_000, 1_000]);
             follower.request.wait_ms = *rng.pick(&[0, 200, 2_000]);
+            follower.request.takes_partial_resets = self.plan.seed % 4 < 2;
             let c = self.add_consumer(follower);
             self.consumers[c].crash_chance = *rng.pick(&[0.0, 0.1]);
             self.consumers[c].pause_max = *rng.pick(&[50_000, 200_000, 2_000_000]);
@@ -122,7 +123,7 @@ impl World {
         let events = if let ChangesReply::Page(page) = &reply { page.events.len() as u64 } else { 0 };
         self.stats.feed_pages += 1;
         self.stats.feed_events += events;
-        self.stats.feed_resets += u64::from(reply == ChangesReply::Gone);
+        self.stats.feed_resets += u64::from(!matches!(reply, ChangesReply::Page(_)));
 
         let as_of_ms = client.consumer.on_reply(reply, wall_ms, client.crash_chance, &mut client.rng);
         client.current_pages = if as_of_ms.is_some() && events == 0 { client.current_pages + 1 } else { 0 };

@@ -18,6 +18,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use std::fs::{self, File, TryLockError};
 use std::io::{self, Read, Write};
+use std::os::fd::OwnedFd;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
@@ -31,6 +32,7 @@ pub(super) struct StateFile {
     file: File,
     /// The bytes that may be appended before the next rewrite. There are none at first, since the last line may be torn.
     room: usize,
+    is_resumed: bool,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -44,7 +46,7 @@ struct Record {
 enum StateError {
     #[error(transparent)]
     Io(#[from] io::Error),
-    #[error("another `henge watch` is using it")]
+    #[error("another `henge watch` is using it, or a command that one has started")]
     InUse,
     #[error("it is not a state file of `henge watch`; choose another name")]
     Foreign,
@@ -62,12 +64,30 @@ impl StateFile {
             let path = std::path::absolute(path)?;
             let file = lock(&path)?;
             restore(&file, follower)?;
-            Ok(StateFile { path, file, room: 0 })
+            let is_resumed = file.metadata()?.len() > 0;
+            Ok(StateFile { path, file, room: 0, is_resumed })
         };
         open().map_err(|error| {
             let code = if matches!(error, StateError::Damaged(_)) { Exit::DAMAGED } else { Exit::USAGE };
             Exit::new(code, format!("cannot use state file {}: {error}", path.display()))
         })
+    }
+
+    /// True if an earlier run has saved a page.
+    pub(super) fn is_resumed(&self) -> bool {
+        self.is_resumed
+    }
+
+    /// A descriptor through which the processes that start while it is open share the lock.
+    pub(super) fn inheritable_lock(&self) -> io::Result<OwnedFd> {
+        Ok(rustix::io::dup(&self.file)?)
+    }
+
+    /// Takes the lock back from those processes. One of them may be a server that the command has started.
+    pub(super) fn reclaim_lock(&mut self) -> io::Result<()> {
+        self.file.unlock()?;
+        self.file = lock(&self.path).map_err(|error| io::Error::other(format!("{}: {error}", self.path.display())))?;
+        Ok(())
     }
 
     /// Saves the position after a page, which `follower` has returned last.
@@ -221,7 +241,7 @@ mod tests {
         for number in 0..12 {
             let cursor = Bytes::from(vec![number; GROWTH_BYTES_MIN / 5]);
             saved.request.cursor = cursor.clone();
-            state.save(&FollowedPage { is_reset: false, events: Vec::new(), cursor, as_of_ms: None }, &saved).unwrap();
+            state.save(&FollowedPage { cursor, ..FollowedPage::default() }, &saved).unwrap();
             assert!(fs::metadata(&path).unwrap().len() < 2 * GROWTH_BYTES_MIN as u64);
             assert!(matches!(lock(&path), Err(StateError::InUse)));
         }

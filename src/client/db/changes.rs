@@ -3,7 +3,7 @@
 use super::siblings::{to_bytes, whole_values};
 use super::{CausalContext, Db, Error, copy};
 use crate::limits::CHANGES_WAIT_MS_MAX;
-use crate::message::changes::{ChangesReply, Subject};
+use crate::message::changes::{ChangesReply, PartialReset, Subject};
 use crate::message::{ETag, Failure, Found, Manifest};
 use crate::ops::{FollowedPage, Follower, invalid};
 use bytes::Bytes;
@@ -29,6 +29,8 @@ pub struct Changes {
 pub struct ChangePage {
     /// If true, empty the copy before applying the events. A listing of all keys begins with this page.
     pub is_reset: bool,
+    /// If present, remove the keys that it covers from the copy. Only a feed with [`Changes::partial_resets`] has these.
+    pub partial_reset: Option<PartialReset>,
     /// The keys to replace or remove in the copy.
     pub events: Vec<ChangeEvent>,
     /// Save this for [`Changes::resume`] after applying the page. It is empty if the next page is a reset.
@@ -119,6 +121,20 @@ impl Changes {
         self
     }
 
+    /// Skips the listing, also after a reset. The feed reports every write that begins after the first page with
+    /// [`as_of_ms`](ChangePage::as_of_ms).
+    pub fn starting_now(mut self) -> Self {
+        self.follower.request.from_now = true;
+        self
+    }
+
+    /// Lists only the affected partitions again if the owners have lost changes. The loop must then handle
+    /// [`partial_reset`](ChangePage::partial_reset).
+    pub fn partial_resets(mut self) -> Self {
+        self.follower.request.takes_partial_resets = true;
+        self
+    }
+
     /// Has a later page report a key, whether or not it changes. Call this before you put a value from another source into the copy.
     ///
     /// # Errors
@@ -140,11 +156,11 @@ impl Changes {
         let lww = self.follower.request.last_writer_wins;
         let events = match &reply {
             ChangesReply::Page(page) => page.events.iter().map(|(key, found)| event_of(key, found.as_ref(), lww)).collect(),
-            ChangesReply::Gone => Ok(Vec::new()),
+            ChangesReply::Gone | ChangesReply::PartialReset { .. } => Ok(Vec::new()),
         }?;
 
-        let FollowedPage { is_reset, cursor, as_of_ms, .. } = self.follower.on_reply(reply, received_ms);
-        Ok(ChangePage { is_reset, events, cursor, as_of_ms })
+        let FollowedPage { is_reset, partial_reset, cursor, as_of_ms, .. } = self.follower.on_reply(reply, received_ms);
+        Ok(ChangePage { is_reset, partial_reset, events, cursor, as_of_ms })
     }
 
     fn refresh_at(&mut self, key: &[u8], due_ms: u64) -> Result<(), Failure> {

@@ -1,10 +1,11 @@
 //! Compares a cursor with the owners of all its partitions.
 
 use super::Cursor;
-use super::position::Views;
+use super::position::{Advance, Position, Views};
+use crate::broken::unless_mutant;
 use crate::limits::CHANGES_KEY_BYTES_MAX;
 use crate::message::OperationId;
-use crate::message::changes::{Answer, ChangesRequest, PartitionQuestion, Question, ReplicaView};
+use crate::message::changes::{Answer, ChangesRequest, Listed, PartitionQuestion, Question, ReplicaView};
 use crate::ring::{MemberId, PartitionId};
 use smallvec::SmallVec;
 use std::collections::{BTreeMap, BTreeSet};
@@ -20,6 +21,9 @@ pub struct Comparison {
     cursor: Cursor,
     time_ms: u64,
     limit: u32,
+    from_now: bool,
+    /// The indexes of the positions, starting with the one whose turn it is.
+    turns: Vec<usize>,
     /// One for each position of the cursor.
     polls: Vec<Poll>,
     awaited: BTreeSet<MemberId>,
@@ -39,7 +43,7 @@ pub struct Replicas {
 /// What a comparison has found, most important first.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Finding {
-    /// The cursor cannot be continued in this partition.
+    /// The cursor cannot be continued in this partition, and has marked it as lost.
     Gone(PartitionId),
     /// Keys have changed or were listed.
     News,
@@ -63,18 +67,27 @@ struct Poll {
 }
 
 impl Comparison {
-    /// Starts a comparison at a wall time. It stops announcing keys after about `limit`.
-    pub fn new(cursor: Cursor, time_ms: u64, limit: u32, replicas_of: impl Fn(PartitionId) -> Replicas) -> Comparison {
+    /// Starts a comparison at a wall time. It stops announcing keys after about the request's limit.
+    pub fn new(
+        cursor: Cursor,
+        time_ms: u64,
+        request: &ChangesRequest,
+        replicas_of: impl Fn(PartitionId) -> Replicas,
+    ) -> Comparison {
         let polls = Vec::from_iter((0..cursor.positions.len()).map(|index| Poll::new(replicas_of(cursor.partition_at(index)))));
         let awaited = polls.iter().flat_map(Poll::missing).collect();
-        Comparison { cursor, time_ms, limit, polls, awaited }
+
+        let mut turns = cursor.listed_first();
+        let first = turns.iter().position(|index| *index == cursor.turn).expect("the turn is that of a position");
+        turns.rotate_left(first);
+        Comparison { cursor, time_ms, limit: request.limit, from_now: request.from_now, turns, polls, awaited }
     }
 
     /// The question for each member. `is_presented` is true if the cursor has just come from the consumer.
     pub fn questions(&self, operation: OperationId, request: &ChangesRequest, is_presented: bool) -> Vec<(MemberId, Question)> {
         let mut by_member: BTreeMap<MemberId, Vec<PartitionQuestion>> = BTreeMap::new();
-        for index in self.turns() {
-            let question = self.cursor.positions[index].question(self.cursor.partition_at(index));
+        for &index in &self.turns {
+            let question = self.cursor.positions[index].question(self.cursor.partition_at(index), self.from_now);
             for member in self.polls[index].missing() {
                 by_member.entry(member).or_default().push(question.clone());
             }
@@ -108,8 +121,9 @@ impl Comparison {
     /// True if further answers would change nothing.
     pub fn is_decided(&self) -> bool {
         let mut keys = 0;
-        for index in self.turns() {
-            let Some(agreed) = self.polls[index].views().agreed() else { return false };
+        for &index in &self.turns {
+            let agreed = self.polls[index].views().agreed();
+            let Some(agreed) = agreed.filter(|view| view.bookmark().is_none()) else { return false };
             keys += agreed.keys().len();
             if keys >= self.limit as usize {
                 break;
@@ -125,18 +139,27 @@ impl Comparison {
             self.cursor.positions.iter_mut().for_each(|position| position.is_checked = false);
         }
 
+        let is_listing_turn = !self.cursor.is_listed(self.cursor.turn);
         let mut finding = Finding::Nothing;
         let (mut keys, mut key_bytes) = (0, 0);
+        let (mut is_full, mut has_listed) = (false, false);
         let mut unchecked = Vec::new();
-        for index in self.turns() {
-            let is_full = keys >= self.limit as usize || key_bytes >= CHANGES_KEY_BYTES_MAX;
+        for index in std::mem::take(&mut self.turns) {
             let compared = if is_full { Compared::unchecked(Finding::News) } else { self.compare(index) };
             finding = finding.min(compared.finding);
-            keys += compared.keys;
-            key_bytes += compared.key_bytes;
+            if matches!(compared.finding, Finding::Gone(_)) {
+                self.cursor.positions[index] = unless_mutant!(PartialResetUnreported, Position::lost(), Position::default());
+            }
             if !compared.is_checked {
                 unchecked.push(index);
             }
+
+            keys += compared.advance.keys;
+            key_bytes += compared.advance.key_bytes;
+            has_listed |= compared.advance.has_listed;
+            // One partition is listed at a time, because a second one would fall behind while it waits for the first.
+            let is_listing = compared.advance.has_listed && !self.cursor.is_listed(index);
+            is_full |= keys >= self.limit as usize || key_bytes >= CHANGES_KEY_BYTES_MAX || is_listing;
         }
 
         let cursor = &mut self.cursor;
@@ -145,8 +168,14 @@ impl Comparison {
         }
         cursor.compared_ms = self.time_ms;
         cursor.has_backlog = keys > 0 && !unchecked.is_empty();
+
+        // The listed partitions and the listing take turns, so that neither holds up the other.
+        let mut order = cursor.listed_first().into_iter();
+        let alternate = if is_listing_turn { order.next() } else { order.find(|index| !cursor.is_listed(*index)) };
+        let alternate = unless_mutant!(ListedPartitionsWait, alternate.filter(|_| has_listed), None);
         // Every owner answers about the first partition, so none is left out for good.
-        cursor.turn = unchecked.into_iter().find(|index| *index != cursor.turn).unwrap_or(cursor.turn);
+        let next = unchecked.into_iter().find(|index| *index != cursor.turn);
+        cursor.turn = alternate.or(next).unwrap_or(cursor.turn);
         (self.cursor, finding)
     }
 
@@ -160,6 +189,9 @@ impl Comparison {
         if views.of_owners.len() < views.majority {
             return Compared::unchecked(if is_left_out { Finding::Unconfirmed } else { Finding::NoMajority(partition) });
         }
+        if self.from_now && *position.listed() == Listed::None {
+            return Compared::unchecked(if position.skip_listing(&views) { Finding::News } else { Finding::Unconfirmed });
+        }
         let Some(advance) = position.advance(&views) else {
             let may_be_known = poll.missing().next().is_some();
             return Compared::unchecked(if may_be_known { Finding::Unconfirmed } else { Finding::Gone(partition) });
@@ -171,30 +203,24 @@ impl Comparison {
             _ if advance.keys > 0 => Finding::News,
             _ if advance.has_repeats => Finding::Repeats,
             Some(_) => Finding::Unconfirmed,
-            // The listing has passed only keys that were refreshed.
+            // The listing has passed only keys that were refreshed, or the bookmark only keys that are not listed.
             None if !position.is_checked => Finding::News,
             None => Finding::Nothing,
         };
-        Compared { finding, keys: advance.keys, key_bytes: advance.key_bytes, is_checked: position.is_checked }
-    }
-
-    /// The indexes of the positions, starting with the one whose turn it is.
-    fn turns(&self) -> impl Iterator<Item = usize> + use<> {
-        (self.cursor.turn..self.polls.len()).chain(0..self.cursor.turn)
+        Compared { finding, advance, is_checked: position.is_checked }
     }
 }
 
 /// The result for one partition.
 struct Compared {
     finding: Finding,
-    keys: usize,
-    key_bytes: usize,
+    advance: Advance,
     is_checked: bool,
 }
 
 impl Compared {
     fn unchecked(finding: Finding) -> Compared {
-        Compared { finding, keys: 0, key_bytes: 0, is_checked: false }
+        Compared { finding, advance: Advance::default(), is_checked: false }
     }
 }
 

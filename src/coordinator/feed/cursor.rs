@@ -3,6 +3,7 @@
 use super::position::Position;
 use crate::broken::mutant;
 use crate::limits::CHANGES_KEY_BYTES_MAX;
+use crate::message::changes::Listed;
 use crate::ring::PartitionId;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -59,6 +60,20 @@ impl Cursor {
         has_announced
     }
 
+    /// Starts the lost partitions again, and returns their numbers. The consumer must remove their keys before it saves this cursor.
+    ///
+    /// Only a cursor that the consumer has saved may be used. It might otherwise crash, and return to one that an owner knows again.
+    pub fn restart_lost(&mut self) -> Vec<u16> {
+        let mut restarted = Vec::new();
+        for (position, partition) in self.positions.iter_mut().zip(self.first_partition..) {
+            if position.is_lost() {
+                *position = Position::default();
+                restarted.push(partition);
+            }
+        }
+        restarted
+    }
+
     /// If nothing is left to deliver, the time up to which the copy has all acknowledged writes (Unix milliseconds).
     pub fn as_of_ms(&self) -> Option<u64> {
         (self.is_round_complete() && self.announced().next().is_none()).then_some(self.round_ms)
@@ -71,6 +86,17 @@ impl Cursor {
 
     pub(super) fn is_round_complete(&self) -> bool {
         self.positions.iter().all(|position| position.is_checked)
+    }
+
+    /// The indexes of the positions: first those that are listed, then those whose listing has begun, and then the others.
+    pub(super) fn listed_first(&self) -> Vec<usize> {
+        let mut indexes = Vec::from_iter(0..self.positions.len());
+        indexes.sort_by_key(|index| (!self.is_listed(*index), *self.positions[*index].listed() == Listed::None));
+        indexes
+    }
+
+    pub(super) fn is_listed(&self, index: usize) -> bool {
+        *self.positions[index].listed() == Listed::All
     }
 
     pub(super) fn partition_at(&self, index: usize) -> PartitionId {

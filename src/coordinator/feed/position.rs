@@ -1,6 +1,6 @@
 //! A cursor's position in one partition.
 
-use crate::broken::mutant;
+use crate::broken::{mutant, unless_mutant};
 use crate::message::changes::{Listed, PartitionQuestion, ReplicaView};
 use crate::ring::PartitionId;
 use bytes::Bytes;
@@ -9,6 +9,7 @@ use smallvec::SmallVec;
 use std::collections::BTreeMap;
 
 /// Invariant: apart from the pending keys, the consumer's copy has the listed keys of the state of each fingerprint, and no others.
+/// For a bookmark, that is the present state of its owner, apart from the keys that this has logged after it.
 #[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize)]
 pub(super) struct Position {
     fingerprints: SmallVec<u64, 1>,
@@ -41,14 +42,39 @@ pub(super) struct Advance {
     pub key_bytes: usize,
     /// True if it has announced a delivered key again, although no replica has changed that.
     pub has_repeats: bool,
+    /// True if the listing has got further.
+    pub has_listed: bool,
     /// True if a majority has one of the new fingerprints.
     pub is_confirmed: bool,
 }
 
 impl Position {
-    pub fn question(&self, partition: PartitionId) -> PartitionQuestion {
+    /// A position whose keys the copy may have in any state. It has no fingerprint, so no owner of any release continues it.
+    pub fn lost() -> Position {
+        Position { listed: Listed::All, ..Position::default() }
+    }
+
+    pub fn is_lost(&self) -> bool {
+        self.listed != Listed::None && self.fingerprints.is_empty()
+    }
+
+    pub fn listed(&self) -> &Listed {
+        &self.listed
+    }
+
+    /// With `from_now`, a listing does not begin.
+    pub fn question(&self, partition: PartitionId, from_now: bool) -> PartitionQuestion {
+        let listed = if from_now && self.listed == Listed::None { Listed::All } else { self.listed.clone() };
         let delivered = self.delivered.keys().cloned().collect();
-        PartitionQuestion { partition, fingerprints: self.fingerprints.clone(), listed: self.listed.clone(), delivered }
+        PartitionQuestion { partition, fingerprints: self.fingerprints.clone(), listed, delivered }
+    }
+
+    /// Takes the copy to equal a state that a majority has, and so can continue from. False if there is none.
+    pub fn skip_listing(&mut self, views: &Views<'_>) -> bool {
+        let Some(view) = views.of_owners.iter().find(|view| views.has_majority(view)) else { return false };
+        self.fingerprints = [view.fingerprint].into();
+        self.listed = Listed::All;
+        true
     }
 
     pub fn announced(&self) -> impl Iterator<Item = &Bytes> {
@@ -78,8 +104,7 @@ impl Position {
         let expected = self.announced.remove(key).flatten();
         mutant!(UnreadKeyDropped, self.announced.pop_last());
         // A read may see a state that the owners leave again, which no later fingerprint would show.
-        let mut is_settled = expected == Some(hashes[0]);
-        mutant!(ReadNotCompared, is_settled = true);
+        let is_settled = unless_mutant!(ReadNotCompared, expected == Some(hashes[0]), true);
         if !is_settled {
             self.delivered.insert(key.clone(), hashes);
         }
@@ -89,28 +114,26 @@ impl Position {
     pub fn advance(&mut self, views: &Views<'_>) -> Option<Advance> {
         let followed = views.to_follow();
         let listed = followed.iter().filter_map(|view| view.difference.as_ref()).map(|difference| &difference.listed).min()?;
+        let mut advance = Advance { has_listed: *listed != self.listed, ..Advance::default() };
         self.listed = listed.clone();
-        self.fingerprints = followed.iter().map(|view| view.fingerprint).collect();
+        self.fingerprints = followed.iter().map(|view| view.bookmark().unwrap_or(view.fingerprint)).collect();
         self.fingerprints.sort_unstable();
         self.fingerprints.dedup();
 
         let mut changed = changed_keys(&followed);
         changed.retain(|key, _| self.listed.includes(key));
-        let mut advance = Advance::default();
         for (index, (key, hashes)) in std::mem::take(&mut self.delivered).into_iter().enumerate() {
             let has_changed = changed.remove(&key).is_some();
-            let mut expected = common(followed.iter().map(|view| view.delivered[index]));
-            mutant!(OneOwnerSettles, expected = Some(followed[0].delivered[index]));
+            let of_followed = followed.iter().map(|view| view.delivered[index]);
+            let expected = unless_mutant!(OneOwnerSettles, common(of_followed), Some(followed[0].delivered[index]));
             // Ahead of the listing, the key could be deleted without ever being named.
-            let mut is_listed = self.listed.includes(&key);
-            mutant!(UnlistedKeySettles, is_listed = true);
+            let is_listed = unless_mutant!(UnlistedKeySettles, self.listed.includes(&key), true);
             let expected = expected.filter(|_| is_listed);
             if expected == Some(hashes[0]) {
                 continue;
             }
 
-            let mut needed = views.majority;
-            mutant!(OneOwnerConfirms, needed = 1);
+            let needed = unless_mutant!(OneOwnerConfirms, views.majority, 1);
             if views.of_owners.iter().filter(|view| hashes.contains(&view.delivered[index])).count() >= needed {
                 self.delivered.insert(key, hashes);
             } else if has_changed {
@@ -126,10 +149,10 @@ impl Position {
         self.announced.extend(changed);
 
         // Every acknowledged write is at one owner of any majority.
-        let agreeing = views.of_owners.iter().filter(|view| self.fingerprints.contains(&view.fingerprint)).count();
-        advance.is_confirmed = agreeing >= views.majority;
-        mutant!(OneOwnerIsCurrent, advance.is_confirmed = true);
-        self.is_checked = advance.is_confirmed && self.listed == Listed::All;
+        let agreeing = views.of_owners.iter().filter(|view| followed.iter().any(|other| other.fingerprint == view.fingerprint));
+        advance.is_confirmed = unless_mutant!(OneOwnerIsCurrent, agreeing.count() >= views.majority, true);
+        let is_behind = unless_mutant!(BookmarkIsCurrent, followed.iter().any(|view| view.bookmark().is_some()), false);
+        self.is_checked = advance.is_confirmed && self.listed == Listed::All && !is_behind;
         Some(advance)
     }
 }
@@ -137,15 +160,19 @@ impl Position {
 impl<'a> Views<'a> {
     /// The view of a replica that knows the cursor, and whose state a majority has.
     pub fn agreed(&self) -> Option<&'a ReplicaView> {
-        let holders = |fingerprint| self.of_owners.iter().filter(|view| view.fingerprint == fingerprint).count();
-        self.knowing().find(|view| holders(view.fingerprint) >= self.majority)
+        self.knowing().find(|view| self.has_majority(view))
+    }
+
+    fn has_majority(&self, view: &ReplicaView) -> bool {
+        self.of_owners.iter().filter(|other| other.fingerprint == view.fingerprint).count() >= self.majority
     }
 
     /// Any of those that know the cursor would keep the invariant. Following a replica that refuses writes would keep every
-    /// changed key pending, so a majority's state is enough.
+    /// changed key pending, so a majority's state is enough. But an owner without a bookmark cannot take over from one that fails.
     fn to_follow(&self) -> SmallVec<&'a ReplicaView, 4> {
         let agreed = self.agreed();
-        self.knowing().filter(|view| agreed.is_none_or(|agreed| agreed.fingerprint == view.fingerprint)).collect()
+        let is_agreed = |view: &ReplicaView| agreed.is_none_or(|agreed| agreed.fingerprint == view.fingerprint);
+        self.knowing().filter(|view| is_agreed(view) || view.bookmark().is_some()).collect()
     }
 
     fn knowing(&self) -> impl Iterator<Item = &'a ReplicaView> + use<'a> {

@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::message::OperationId;
-use crate::message::changes::{Answer, Difference, Listed, ReplicaView, Subject};
+use crate::message::changes::{Answer, ChangesRequest, Difference, Listed, ReplicaView, Subject};
 use crate::ring::{MemberId, PartitionId};
 use bytes::Bytes;
 
@@ -10,15 +10,35 @@ const PARTITION: PartitionId = PartitionId(5);
 
 /// The view of an owner that knows the cursor, if it has `keys`.
 fn view(fingerprint: u64, keys: Option<&[(&'static str, u64)]>) -> ReplicaView {
-    let difference =
-        keys.map(|keys| Difference { keys: keys.iter().map(|(key, hash)| ((*key).into(), *hash)).collect(), listed: Listed::All });
+    let difference = keys.map(|keys| Difference {
+        keys: keys.iter().map(|(key, hash)| ((*key).into(), *hash)).collect(),
+        listed: Listed::All,
+        bookmark: None,
+    });
     ReplicaView { fingerprint, delivered: Vec::new(), difference }
 }
 
 /// Compares with three owners, of which only the first may answer.
 fn compare(cursor: Cursor, time_ms: u64, views: &[ReplicaView]) -> (Cursor, Finding) {
+    compare_for(&request(false), cursor, time_ms, views)
+}
+
+fn request(from_now: bool) -> ChangesRequest {
+    ChangesRequest {
+        subject: Subject::Prefix("k".into()),
+        cursor: Bytes::new(),
+        limit: 10,
+        wait_ms: 0,
+        refresh: Vec::new(),
+        last_writer_wins: false,
+        from_now,
+        takes_partial_resets: false,
+    }
+}
+
+fn compare_for(request: &ChangesRequest, cursor: Cursor, time_ms: u64, views: &[ReplicaView]) -> (Cursor, Finding) {
     let replicas = |_| Replicas { owners: [0, 1, 2].map(MemberId).into(), others: Default::default(), majority: 2 };
-    let mut comparison = Comparison::new(cursor, time_ms, 10, replicas);
+    let mut comparison = Comparison::new(cursor, time_ms, request, replicas);
     for (member, view) in (0..).zip(views) {
         comparison
             .on_answer(MemberId(member), Answer { operation: OperationId(0), partitions: vec![(PARTITION, Some(view.clone()))] });
@@ -93,8 +113,30 @@ fn refreshes_do_not_pile_up_behind_a_backlog() {
             cursor.deliver(PARTITION, key, [1, 2]);
         }
     }
-    assert_eq!(cursor.positions[0].question(PARTITION).delivered.len(), 130);
+    assert_eq!(cursor.positions[0].question(PARTITION, false).delivered.len(), 130);
 
     cursor.has_backlog = false;
     assert!(cursor.refresh([(PARTITION, &keys[999])].into_iter()));
+}
+
+#[test]
+fn a_lost_partition_stays_gone_until_it_is_restarted() {
+    let (mut cursor, _) = compare(current_cursor(), 2_000, &[view(1, None), view(1, None), view(1, None)]);
+    // A coordinator of protocol 9 asks the same, and so reports a whole reset.
+    let asked = cursor.positions[0].question(PARTITION, false);
+    assert_eq!((&asked.fingerprints[..], asked.listed, cursor.as_of_ms()), (&[][..], Listed::All, None));
+
+    assert_eq!(cursor.restart_lost(), [PARTITION.0]);
+    assert_eq!(cursor.positions, Cursor::start(5..6).positions);
+    assert!(cursor.restart_lost().is_empty() && current_cursor().restart_lost().is_empty());
+}
+
+#[test]
+fn a_feed_without_a_listing_starts_from_the_state_of_a_majority() {
+    let start = |states: [u64; 3]| {
+        let (cursor, finding) = compare_for(&request(true), Cursor::start(5..6), 1_000, &states.map(|state| view(state, None)));
+        (cursor.positions[0].question(PARTITION, true).fingerprints.to_vec(), finding)
+    };
+    assert_eq!(start([1, 2, 3]), (vec![], Finding::Unconfirmed));
+    assert_eq!(start([1, 2, 2]), (vec![2], Finding::News));
 }

@@ -3,6 +3,7 @@
 use super::batch::{EntryResult, check_headers};
 use super::batch_body::{Entries, bad_body, parse_bytes, parse_key, parse_object};
 use super::body::read_body;
+use super::connection::client_left;
 use super::meter::{note_keys, note_wait};
 use super::problem::{Kind, Problem};
 use super::query::Query;
@@ -51,6 +52,7 @@ struct RequestJson {
     wait: Option<u32>,
     limit: Option<u32>,
     refresh: Option<Entries>,
+    from_now: Option<bool>,
 }
 
 impl EventJson {
@@ -70,8 +72,16 @@ pub(super) async fn post(Extension(state): Extension<AppState>, request: Request
     // The body and its reservation end with this statement. During a wait they would keep out the bodies of writes.
     let request = parse_request(&read_body(&state, &parts.headers, body, BATCH_BYTES_MAX).await?.bytes, lww)?;
     note_keys([&request.subject.as_bytes()[..]]);
-    let _place = (request.wait_ms > 0).then(|| state.reserve_wait()).transpose()?;
-    respond_within_budget(&state, request).await
+    if request.wait_ms > 0 {
+        let _place = state.reserve_wait()?;
+        tokio::select! {
+            biased;
+            response = respond_within_budget(&state, request.clone()) => return response,
+            // A client that has closed only its sending side still gets a page.
+            () = client_left() => note_wait(),
+        }
+    }
+    respond_within_budget(&state, ChangesRequest { wait_ms: 0, ..request }).await
 }
 
 /// A page that finds no memory is requested again with fewer keys. Only one that cannot shrink waits for memory.
@@ -114,7 +124,7 @@ async fn next_page(state: &AppState, request: ChangesRequest) -> Result<PageJson
 
 /// The peer checks the ranges, as it does for native clients.
 fn parse_request(body: &[u8], last_writer_wins: bool) -> Result<ChangesRequest, Problem> {
-    let RequestJson { prefix, key, cursor, wait, limit, refresh } = parse_object(strip_bom(body))?;
+    let RequestJson { prefix, key, cursor, wait, limit, refresh, from_now } = parse_object(strip_bom(body))?;
     let refresh = refresh.unwrap_or_default();
     let subject = match (prefix, key) {
         (Some(prefix), None) => Subject::Prefix(parse_bytes(&prefix, "prefix")?.into()),
@@ -132,6 +142,8 @@ fn parse_request(body: &[u8], last_writer_wins: bool) -> Result<ChangesRequest, 
         wait_ms: wait.map_or(CHANGES_WAIT_MS, |seconds| seconds.saturating_mul(1_000)),
         refresh: if refresh.is_empty() { Vec::new() } else { refresh.parse(CHANGES_PAGE_KEYS_MAX, parse_key)? },
         last_writer_wins,
+        from_now: from_now.unwrap_or_default(),
+        takes_partial_resets: false,
     })
 }
 

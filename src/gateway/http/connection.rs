@@ -5,6 +5,7 @@ use super::write_timeout::{Timer, WriteTimeout};
 use crate::limits::{DRAIN_DEADLINE_MS, HTTP_HEAD_BYTES_MAX, HTTP_HEAD_DEADLINE_MS};
 use crate::server::{Class, DOWNLOAD_IDLE_TIMEOUT, DownloadWatch, FRONTEND_BYTES, LocalClient, limit_unsent, linger, on_behalf_of};
 use crate::transport::Socket;
+use crate::transport::close_probe::CloseProbe;
 use axum::extract::Request;
 use axum::http::header::{CONNECTION, EXPECT};
 use axum::http::{HeaderValue, Method, Uri};
@@ -25,6 +26,15 @@ use tokio::time::{Instant, sleep, timeout};
 
 /// A peer that has stepped back ends its connections at this age, which spares a direct client a handshake for each request.
 const SLOW_PEER_CONNECTION_AGE: Duration = Duration::from_secs(1);
+
+tokio::task_local! {
+    static CLOSE_PROBE: Arc<CloseProbe>;
+}
+
+/// Completes once the client of the running request has closed its sending side. Requires: the request's body has been read.
+pub(super) async fn client_left() {
+    CLOSE_PROBE.get().closed().await
+}
 
 /// Names a request in the slow log.
 pub(crate) type CommandName = fn(&Method, &Uri) -> String;
@@ -105,9 +115,10 @@ pub(crate) async fn serve_client<F: Future<Output = Response>>(
     };
 
     limit_unsent(socket.tcp());
+    let probe = Arc::new(socket.writer.close_probe());
     let socket = Metered { socket: tokio::io::join(socket.reader, socket.writer), meter: meter.clone() };
     let connection = serve_connection(socket, handler, client.stopping(), evicted, timeouts);
-    on_behalf_of(watch.clone(), meter.clone().scope(connection)).await;
+    on_behalf_of(watch.clone(), meter.clone().scope(CLOSE_PROBE.scope(probe, connection))).await;
 }
 
 /// Serves a connection until it closes, or until `stopping` completes and the in-flight request has finished.

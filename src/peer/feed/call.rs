@@ -3,10 +3,11 @@
 use super::admit::open_cursor;
 use super::delivery::Delivery;
 use super::{Services, send};
-use crate::broken::mutant;
+use crate::abandonment::SharedRequester;
+use crate::broken::{mutant, unless_mutant};
 use crate::coordinator::feed::{Comparison, Cursor, Finding, Replicas};
 use crate::limits::CURSOR_BYTES_MAX;
-use crate::message::changes::{Answer, ChangesPage, ChangesReply, ChangesRequest, ChangesResult, FeedMessage};
+use crate::message::changes::{Answer, ChangesPage, ChangesReply, ChangesRequest, ChangesResult, FeedMessage, PartialReset};
 use crate::message::{Failure, FailureKind, Found, OperationId};
 use crate::peer::Origin;
 use crate::peer::cluster::Cluster;
@@ -31,6 +32,7 @@ const CALL_BYTES: usize = 512;
 pub(super) struct FeedCall {
     pub id: FeedId,
     pub from: Origin,
+    pub requester: Option<SharedRequester>,
     /// Its cursor advances with every comparison that has nothing to tell. Sealed, it takes a tenth of the memory.
     pub request: ChangesRequest,
     pub stage: Stage,
@@ -73,10 +75,17 @@ pub(super) struct Comparing {
 pub(super) type Ending = Option<ChangesResult>;
 
 impl FeedCall {
-    pub fn new(id: FeedId, from: Origin, request: ChangesRequest, monotonic_ms: u64) -> FeedCall {
+    pub fn new(
+        id: FeedId,
+        from: Origin,
+        requester: Option<SharedRequester>,
+        request: ChangesRequest,
+        monotonic_ms: u64,
+    ) -> FeedCall {
         FeedCall {
             id,
             from,
+            requester,
             stage: Stage::Queued { is_paced: false },
             arrived_ms: monotonic_ms,
             wait_until_ms: monotonic_ms + u64::from(request.wait_ms),
@@ -109,12 +118,22 @@ impl FeedCall {
     /// Runs a queued call.
     pub fn run(&mut self, cx: &mut Cx<'_>, services: &mut Services<'_>) -> Ending {
         let opened = services.requests.check_feed(cx, services.replica);
-        let cursor = match opened.and_then(|()| open_cursor(cx.cluster, &services.cursor_key(), &self.request)) {
+        let mut cursor = match opened.and_then(|()| open_cursor(cx.cluster, &services.cursor_key(), &self.request)) {
             Ok(cursor) => cursor,
             Err(failure) => return Some(Err(failure)),
         };
         self.as_of_ms = cursor.as_of_ms();
 
+        if self.request.takes_partial_resets
+            && let partitions = cursor.restart_lost()
+            && !partitions.is_empty()
+        {
+            let reset = PartialReset { partitions, partition_count: cx.cluster.partition_count() as u16 };
+            return Some(Ok(ChangesReply::PartialReset {
+                reset,
+                cursor: services.cursor_key().seal(&cursor, &self.request.subject),
+            }));
+        }
         if matches!(self.stage, Stage::Queued { is_paced: true }) {
             return self.compare(cx, cursor);
         }
@@ -147,8 +166,7 @@ impl FeedCall {
     }
 
     fn compare(&mut self, cx: &mut Cx<'_>, cursor: Cursor) -> Ending {
-        let comparison =
-            Comparison::new(cursor, cx.now.wall_ms, self.request.limit, |partition| replicas_of(cx.cluster, partition));
+        let comparison = Comparison::new(cursor, cx.now.wall_ms, &self.request, |partition| replicas_of(cx.cluster, partition));
         let operation = cx.next_operation_id();
         for (member, question) in comparison.questions(operation, &self.request, !self.has_compared) {
             send(cx, member, FeedMessage::Question(question));
@@ -209,7 +227,11 @@ impl FeedCall {
         match finding {
             Finding::Gone(partition) => {
                 tracing::info!(partition = partition.0, "no owner can continue a consumer's cursor, so it must start again");
-                Some(Ok(ChangesReply::Gone))
+                if self.request.takes_partial_resets {
+                    self.respond(cx, services, cursor, Vec::new())
+                } else {
+                    Some(Ok(ChangesReply::Gone))
+                }
             }
             _ if finding == Finding::News || has_caught_up || has_refreshed => self.respond(cx, services, cursor, Vec::new()),
             Finding::Nothing if cursor.as_of_ms().is_some() => {
@@ -225,8 +247,7 @@ impl FeedCall {
         self.as_of_ms = cursor.as_of_ms();
         self.inconclusive_since_ms = None;
 
-        let mut may_be_stale = self.is_noticed && cx.now.monotonic_ms < self.wait_until_ms;
-        mutant!(EarlyNoticeLost, may_be_stale = false);
+        let may_be_stale = unless_mutant!(EarlyNoticeLost, self.is_noticed && cx.now.monotonic_ms < self.wait_until_ms, false);
         self.stage = if may_be_stale { Stage::Queued { is_paced: false } } else { Stage::Waiting };
     }
 

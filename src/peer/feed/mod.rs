@@ -23,7 +23,9 @@ use std::collections::{BTreeMap, BTreeSet};
 const RUNNING_MAX: usize = 16;
 /// The calls that are not running take up to 1/n of the memory.
 const MEMORY_SHARE: usize = 32;
-/// When that is used up, a call that has waited for this long ends early. Its client may have left.
+/// When that is used up, the calls whose clients have left end. Each check is a system call, so this many are made per millisecond.
+const CLIENT_CHECKS_PER_MS: u64 = 100;
+/// After those, a call that has waited for this long ends early. Its client may have cancelled it.
 const DISPLACEABLE_MS: u64 = 5_000;
 /// The interval at which idle change logs are looked for.
 const LOG_CHECK_MS: u64 = 3_600_000;
@@ -40,6 +42,7 @@ pub(super) struct Feeds {
     comparing: BTreeMap<OperationId, FeedId>,
     timers: BTreeSet<(u64, FeedId)>,
     bytes: usize,
+    next_client_check_ms: u64,
     /// Present while the store may have change logs.
     log_check_ms: Option<u64>,
     is_draining: bool,
@@ -60,7 +63,8 @@ impl Services<'_> {
 impl Feeds {
     pub fn on_call(&mut self, cx: &mut Cx<'_>, services: &mut Services<'_>, from: Origin, request: ChangesRequest) {
         self.last_id.0 += 1;
-        let call = Box::new(FeedCall::new(self.last_id, from, request, cx.now.monotonic_ms));
+        let requester = cx.outgoing.requesters.remove(from);
+        let call = Box::new(FeedCall::new(self.last_id, from, requester, request, cx.now.monotonic_ms));
         match admit::check_request(&call.request).and_then(|()| self.make_room(cx, services)) {
             Ok(()) => {
                 self.by_subject.insert((call.request.subject.clone(), call.id));
@@ -76,7 +80,16 @@ impl Feeds {
             return Err(Failure::new(FailureKind::Unavailable, message));
         }
 
-        while self.bytes >= services.replica.store().memory().bytes_max / MEMORY_SHARE {
+        let bytes_max = services.replica.store().memory().bytes_max / MEMORY_SHARE;
+        if self.bytes >= bytes_max && cx.now.monotonic_ms >= self.next_client_check_ms {
+            self.next_client_check_ms = cx.now.monotonic_ms + self.calls.len() as u64 / CLIENT_CHECKS_PER_MS;
+            let left = self.calls.values().filter(|call| call.requester.as_ref().is_some_and(|client| client.has_left()));
+            for id in Vec::from_iter(left.map(|call| call.id)) {
+                self.update(cx, id, |call, cx| call.end_early(cx));
+            }
+        }
+
+        while self.bytes >= bytes_max {
             let old = self.calls.values().take_while(|call| call.arrived_ms + DISPLACEABLE_MS <= cx.now.monotonic_ms);
             let Some(oldest) = old.filter(|call| matches!(call.stage, Stage::Waiting)).map(|call| call.id).next() else {
                 let message = format!("{} has no memory for further requests for changes; try again", cx.cluster.config().name);
@@ -91,7 +104,12 @@ impl Feeds {
         match message {
             FeedMessage::Question(question) => {
                 let is_served = |partition| cx.cluster.is_writer(partition);
-                let answer = services.replica.store_mut().answer_question(&question, from, cx.now.monotonic_ms, is_served);
+                let mut answer = services.replica.store_mut().answer_question(&question, from, cx.now.monotonic_ms, is_served);
+                if !cx.cluster.topology().is_some_and(|topology| topology.config().has_bookmarks()) {
+                    for view in answer.partitions.iter_mut().filter_map(|(_, view)| view.as_mut()) {
+                        view.difference.take_if(|difference| difference.bookmark.is_some());
+                    }
+                }
                 self.log_check_ms.get_or_insert(cx.now.monotonic_ms + LOG_CHECK_MS);
                 send(cx, from, FeedMessage::Answer(answer));
             }

@@ -20,8 +20,8 @@ impl Requesters {
         self.calls.insert(call, requester);
     }
 
-    pub fn remove(&mut self, call: Origin) {
-        self.calls.remove(&call);
+    pub fn remove(&mut self, call: Origin) -> Option<SharedRequester> {
+        self.calls.remove(&call)
     }
 
     #[inline]

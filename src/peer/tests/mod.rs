@@ -3,6 +3,7 @@
 mod batches;
 mod bulk;
 mod drain;
+mod feeds;
 mod heartbeats;
 mod loading;
 mod pauses;

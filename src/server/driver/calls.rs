@@ -29,7 +29,7 @@ impl Driver {
             watch.on_first_request();
         }
         watch.on_progress();
-        let requester = call.is_write().then(|| watch.clone() as SharedRequester);
+        let requester = (call.is_write() || matches!(call, Call::Changes(_))).then(|| watch.clone() as SharedRequester);
 
         state.in_flight += 1;
         let from = Origin { client, request: id };

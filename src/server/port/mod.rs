@@ -200,7 +200,7 @@ impl Port {
     /// Queues work, which metrics count under the name of its frontend.
     #[inline]
     pub(super) fn submit(&self, LaneId(lane): LaneId, frontend: &'static str, work: Work) -> Ticket<&Port> {
-        let requester = if work.is_write() { current_requester() } else { None };
+        let requester = if work.is_write() || work.is_for_changes() { current_requester() } else { None };
         let copy = if self.forwards_reads.load(Ordering::Relaxed) { UnsizedRead::of(frontend, &work) } else { None };
 
         let mut state = self.lock();

@@ -64,6 +64,11 @@ pub(in crate::server) struct Batch {
 }
 
 impl Work {
+    #[inline]
+    pub(super) fn is_for_changes(&self) -> bool {
+        matches!(self, Work::Call(call) if matches!(**call, Call::Changes(_)))
+    }
+
     /// True if it may change what users see.
     #[inline]
     pub(in crate::server) fn is_write(&self) -> bool {

@@ -1,10 +1,12 @@
 //! The store's part in the change feed.
 
 use super::Store;
+use crate::base::msgpack;
 use crate::message::changes::{Answer, Question};
 use crate::ring::{MemberId, PartitionId};
 use crate::storage::index::changes::{ChangeLogs, KeyBudget};
 use crate::vclock::Entry;
+use twox_hash::XxHash3_64;
 
 impl Store {
     /// Answers a question, and logs its subject's changes from now on. `is_served` is true for the partitions that get all writes.
@@ -17,6 +19,8 @@ impl Store {
         monotonic_ms: u64,
         is_served: impl Fn(PartitionId) -> bool,
     ) -> Answer {
+        let process_hash = XxHash3_64::oneshot(&msgpack::encode(&(self.actor().0, self.generation().0)));
+        self.index.changes_mut().number_from(process_hash);
         self.index.changes_mut().register(question, from, monotonic_ms);
 
         let mut budget = KeyBudget::new(question.limit);

@@ -1,6 +1,6 @@
 //! The frames for the change feed.
 
-use super::{ExtensionError, ExtensionKind, decode, decode_bounded, encode};
+use super::{ExtensionError, ExtensionKind, check_elements, decode, decode_body, encode, encode_body};
 use crate::message::changes::{ChangesRequest, ChangesResult, FeedMessage};
 use crate::wire::{Frame, WireError};
 use bytes::BytesMut;
@@ -10,7 +10,12 @@ use bytes::BytesMut;
 /// # Errors
 /// `FrameTooLarge`; the buffer's contents are unchanged.
 pub fn encode_changes_request(id: u64, request: &ChangesRequest, out: &mut BytesMut) -> Result<(), WireError> {
-    encode(ExtensionKind::ChangesRequest, id, request, out)
+    match (request.from_now, request.takes_partial_resets) {
+        (false, false) => encode(ExtensionKind::ChangesRequest, id, request, out),
+        (from_now, takes_partial_resets) => {
+            encode_body(ExtensionKind::ChangesRequest, id, &(request, from_now, takes_partial_resets), out)
+        }
+    }
 }
 
 /// Decodes a request. Its fields are not validated.
@@ -18,7 +23,12 @@ pub fn encode_changes_request(id: u64, request: &ChangesRequest, out: &mut Bytes
 /// # Errors
 /// If the frame has another kind, or is oversized or malformed.
 pub fn decode_changes_request(frame: &Frame) -> Result<ChangesRequest, ExtensionError> {
-    decode_bounded(ExtensionKind::ChangesRequest, frame)
+    #[derive(serde::Deserialize)]
+    struct Body(ChangesRequest, #[serde(default)] bool, #[serde(default)] bool);
+
+    check_elements(ExtensionKind::ChangesRequest, frame)?;
+    let Body(request, from_now, takes_partial_resets) = decode_body(ExtensionKind::ChangesRequest, frame)?;
+    Ok(ChangesRequest { from_now, takes_partial_resets, ..request })
 }
 
 /// Appends the reply to request `id` to a send buffer.
@@ -57,7 +67,7 @@ pub fn decode_feed(frame: &Frame) -> Result<FeedMessage, ExtensionError> {
 mod tests {
     use super::*;
     use crate::message::changes::{
-        Answer, ChangesPage, ChangesReply, Difference, Listed, PartitionQuestion, Question, ReplicaView, Subject,
+        Answer, ChangesPage, ChangesReply, Difference, Listed, PartialReset, PartitionQuestion, Question, ReplicaView, Subject,
     };
     use crate::message::{Failure, FailureKind, Found, OperationId, Value};
     use crate::ring::PartitionId;
@@ -72,8 +82,11 @@ mod tests {
             wait_ms: 3,
             refresh: vec!["k".into()],
             last_writer_wins: true,
+            from_now: false,
+            takes_partial_resets: false,
         };
-        let samples = [request(Subject::Key("k".into())), request(Subject::Prefix("k".into()))];
+        let [of_key, of_prefix] = [Subject::Key("k".into()), Subject::Prefix("k".into())].map(request);
+        let samples = [of_key, of_prefix.clone(), ChangesRequest { takes_partial_resets: true, ..of_prefix }];
         let encode = |request: &_, out: &mut _| encode_changes_request(7, request, out);
         assert_golden(ExtensionKind::ChangesRequest, &samples, encode, decode_changes_request);
     }
@@ -96,6 +109,7 @@ mod tests {
             Ok(ChangesReply::Page(ChangesPage { events, cursor: "c".into(), as_of_ms: Some(4), time_ms: 5 })),
             Ok(ChangesReply::Gone),
             Err(Failure::new(FailureKind::Unavailable, "m")),
+            Ok(ChangesReply::PartialReset { reset: PartialReset { partitions: vec![5], partition_count: 8 }, cursor: "c".into() }),
         ];
         assert_golden(
             ExtensionKind::ChangesReply,
@@ -123,11 +137,13 @@ mod tests {
             wants_notice: true,
             partitions: vec![asked],
         };
-        let difference = Some(Difference { keys: vec![("p2".into(), 9)], listed: Listed::All });
-        let view = ReplicaView { fingerprint: 7, delivered: vec![8], difference };
-        let answer = Answer { operation, partitions: vec![(PartitionId(2), Some(view)), (PartitionId(3), None)] };
+        let answer = |bookmark| {
+            let difference = Some(Difference { keys: vec![("p2".into(), 9)], listed: Listed::All, bookmark });
+            let view = ReplicaView { fingerprint: 7, delivered: vec![8], difference };
+            FeedMessage::Answer(Answer { operation, partitions: vec![(PartitionId(2), Some(view)), (PartitionId(3), None)] })
+        };
 
-        let samples = [FeedMessage::Question(question), FeedMessage::Answer(answer), FeedMessage::Notice(subject)];
+        let samples = [FeedMessage::Question(question), answer(None), FeedMessage::Notice(subject), answer(Some(10))];
         assert_golden(ExtensionKind::Feed, &samples, encode_feed, decode_feed);
     }
 }

@@ -295,11 +295,16 @@ fn encode_body(kind: ExtensionKind, id: u64, body: &impl Serialize, out: &mut By
 
 /// Like `decode`, for a client's operations, whose elements take far more memory decoded than encoded.
 fn decode_bounded<T: DeserializeOwned>(kind: ExtensionKind, frame: &Frame) -> Result<T, ExtensionError> {
+    check_elements(kind, frame)?;
+    decode(kind, frame)
+}
+
+fn check_elements(kind: ExtensionKind, frame: &Frame) -> Result<(), ExtensionError> {
     if skip_bounded(frame.body(), 1, TRANSACTION_ELEMENTS_MAX).is_none() {
         let what = format!("its body is malformed, or has more than {TRANSACTION_ELEMENTS_MAX} elements");
         return Err(ExtensionError { kind, what });
     }
-    decode(kind, frame)
+    Ok(())
 }
 
 pub(super) fn decode<T: DeserializeOwned>(kind: ExtensionKind, frame: &Frame) -> Result<T, ExtensionError> {

@@ -26,6 +26,7 @@ pub(super) struct Cluster {
     /// The messages in flight, each with the index of its write.
     network: Vec<(MemberId, usize)>,
     members: u128,
+    tail_bytes_max: usize,
 }
 
 pub(super) struct Write {
@@ -39,18 +40,22 @@ impl Cluster {
     pub fn new(mut rng: SimRng) -> Cluster {
         let keys = Vec::from_iter(["a", "b", "c", "d", "e"].map(Bytes::from).into_iter().take(rng.between(1, 5) as usize));
         let partitions = *rng.pick(&[1, 1, 2, 3]);
+        let is_gentle = rng.chance(0.3);
+        // With the shorter tail, an answer of two changes has a bookmark.
+        let tail_bytes_max = if !is_gentle && rng.chance(0.5) { 100 } else { 1 << 20 };
         let mut cluster = Cluster {
             keys,
             partitions,
-            replicas: (0..3).map(|member| Replica::new(MemberId(member), partitions)).collect(),
+            replicas: (0..3).map(|member| Replica::new(MemberId(member), partitions, tail_bytes_max)).collect(),
             time_ms: 1,
-            is_gentle: rng.chance(0.3),
+            is_gentle,
             is_at_rest: false,
             has_lost_data: false,
             writes: Vec::new(),
             superseded: 0,
             network: Vec::new(),
             members: 3,
+            tail_bytes_max,
             rng,
         };
 
@@ -176,7 +181,7 @@ impl Cluster {
     }
 
     fn replace(&mut self, at: usize, sources: &[usize]) {
-        self.replicas.push(Replica::new(MemberId(self.members), self.partitions));
+        self.replicas.push(Replica::new(MemberId(self.members), self.partitions, self.tail_bytes_max));
         self.members += 1;
         sources.iter().for_each(|source| self.pull(self.replicas.len() - 1, *source));
         self.replicas.swap_remove(at);

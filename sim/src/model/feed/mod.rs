@@ -4,6 +4,7 @@
 //! millisecond, so thousands of them meet what simulated clusters do not. It leaves out waiting, expiry and ring phases.
 
 mod cluster;
+pub(crate) mod listing;
 mod replica;
 
 use crate::oracle::Violation;
@@ -13,7 +14,7 @@ use bytes::Bytes;
 use cluster::{Cluster, MAJORITY};
 use henge::message::{Found, Value};
 use henge::unstable::changes::{
-    ChangesPage, ChangesReply, ChangesRequest, Comparison, Cursor, CursorKey, Finding, Follower, Replicas, Subject,
+    ChangesPage, ChangesReply, ChangesRequest, Comparison, Cursor, CursorKey, Finding, Follower, PartialReset, Replicas, Subject,
 };
 use henge::unstable::message::OperationId;
 use replica::{Dots, hashes_of, partition_of};
@@ -44,7 +45,10 @@ struct Run<'a> {
 impl Run<'_> {
     fn new(mut rng: SimRng, cursor_key: &CursorKey) -> Run<'_> {
         let limit_max = *rng.pick(&[1, 4]);
-        let consumer = Consumer::new(Follower::new(Subject::Prefix(Bytes::new())));
+        let mut follower = Follower::new(Subject::Prefix(Bytes::new()));
+        follower.request.takes_partial_resets = rng.chance(0.5);
+        let mut consumer = Consumer::new(follower);
+        consumer.is_covered = |reset, key| reset.partitions.contains(&partition_of(key, reset.partition_count.into()).0);
         Run { cluster: Cluster::new(rng), consumer, cursor_key, limit_max }
     }
 
@@ -69,6 +73,10 @@ impl Run<'_> {
         if self.cluster.is_gentle && self.consumer.resets > 0 {
             return Err("a consumer had to start again, although no owner has failed".into());
         }
+        self.check_copy()
+    }
+
+    fn check_copy(&self) -> Result<(), String> {
         match self.cluster.keys.iter().find(|key| self.held(key) != self.cluster.replicas[0].get(key).live) {
             Some(key) => Err(format!("the copy of {key:?} ends wrong")),
             None => Ok(()),
@@ -108,6 +116,14 @@ impl Run<'_> {
             false => self.cursor_key.open(&request.cursor, &request.subject).expect("a page has had this cursor"),
         };
 
+        if request.takes_partial_resets
+            && let restarted = cursor.restart_lost()
+            && !restarted.is_empty()
+        {
+            let reset = PartialReset { partitions: restarted, partition_count: partitions as u16 };
+            return ChangesReply::PartialReset { reset, cursor: self.cursor_key.seal(&cursor, &request.subject) };
+        }
+
         let mut events = Vec::new();
         let announced = Vec::from_iter(cursor.announced().map(|(partition, key)| (partition, key.clone())));
         for (partition, key) in announced.into_iter().take(request.limit as usize) {
@@ -119,7 +135,7 @@ impl Run<'_> {
 
         if events.is_empty() {
             let (next, finding) = self.compare(cursor, request);
-            if matches!(finding, Finding::Gone(_)) {
+            if matches!(finding, Finding::Gone(_)) && !request.takes_partial_resets {
                 return ChangesReply::Gone;
             }
             cursor = next;
@@ -136,7 +152,7 @@ impl Run<'_> {
         cluster.meanwhile();
         let owners = Vec::from_iter(cluster.reachable().into_iter().map(|index| cluster.replicas[index].member));
         let replicas_of = |_| Replicas { owners: owners[..].into(), others: Default::default(), majority: MAJORITY };
-        let mut comparison = Comparison::new(cursor, cluster.time_ms, request.limit, replicas_of);
+        let mut comparison = Comparison::new(cursor, cluster.time_ms, request, replicas_of);
 
         let mut questions = comparison.questions(OperationId(0), request, true);
         cluster.rng.shuffle(&mut questions);

@@ -24,6 +24,9 @@ pub(super) struct Replica {
     pub entries: BTreeMap<Bytes, Entry>,
     tries: Vec<Trie>,
     logs: ChangeLogs,
+    restarts: u32,
+    /// See `ChangeLogs::set_bounds`.
+    tail_bytes_max: usize,
 }
 
 impl Entry {
@@ -42,15 +45,23 @@ pub(super) fn hashes_of(key: &Bytes, live: Dots) -> [u64; 2] {
     })
 }
 
-/// Keys are single letters.
-pub(super) fn partition_of(key: &Bytes, partitions: usize) -> PartitionId {
+/// The first byte decides.
+pub(super) fn partition_of(key: &[u8], partitions: usize) -> PartitionId {
     PartitionId((usize::from(key[0]) % partitions) as u16)
 }
 
 impl Replica {
-    pub fn new(member: MemberId, partitions: usize) -> Replica {
+    pub fn new(member: MemberId, partitions: usize, tail_bytes_max: usize) -> Replica {
         let tries = (0..partitions).map(|_| Trie::new()).collect();
-        let mut replica = Replica { member, is_reachable: true, entries: BTreeMap::new(), tries, logs: ChangeLogs::default() };
+        let mut replica = Replica {
+            member,
+            is_reachable: true,
+            entries: BTreeMap::new(),
+            tries,
+            logs: ChangeLogs::default(),
+            restarts: 0,
+            tail_bytes_max,
+        };
         replica.lose_logs();
         replica
     }
@@ -79,11 +90,19 @@ impl Replica {
 
     pub fn lose_logs(&mut self) {
         self.logs = ChangeLogs::default();
+        self.restarts += 1;
+        self.logs.number_from(self.process_hash());
         self.limit_logs(1 << 20);
     }
 
     pub fn limit_logs(&mut self, bytes_max: usize) {
-        self.logs.set_bytes_max(bytes_max);
+        self.logs.set_bounds(bytes_max, self.tail_bytes_max);
+    }
+
+    fn process_hash(&self) -> u64 {
+        let mut hasher = DefaultHasher::new();
+        (self.member.0, self.restarts).hash(&mut hasher);
+        hasher.finish()
     }
 
     pub fn answer(&mut self, question: &Question) -> Answer {

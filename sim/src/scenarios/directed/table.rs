@@ -1347,7 +1347,13 @@ pub const DIRECTED: &[Directed] = &[
             Rule::UnreadKeyDropped,
             Rule::UnlistedKeySettles,
             Rule::ResetUnannounced,
+            Rule::PartialResetUnreported,
         ],
+    },
+    Directed {
+        name: "a listing outlasts the change logs and a rolling restart",
+        run: model::feed::listing::run,
+        detects: &[Rule::ListedPartitionsWait, Rule::BookmarkIsCurrent],
     },
     Directed { name: "peers restart in turn beside consumers", run: changes::peers_restart_in_turn, detects: &[] },
     Directed { name: "the members change beside consumers", run: changes::members_change, detects: &[] },

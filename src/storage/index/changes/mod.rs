@@ -17,14 +17,16 @@ use crate::message::is_reserved_name;
 use crate::ring::{MemberId, PartitionId};
 use crate::storage::trie::Trie;
 use bytes::Bytes;
-use queue::Queue;
-use queues::{QUEUE_BYTES_MAX, Queues};
+use queue::{KeyChange, Queue};
+use queues::Queues;
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::ops::Bound;
 
 /// The memory of a log apart from its subject and its queues (bytes).
 const LOG_BYTES: usize = 224;
+/// Bounds the work of a merge, and the keys that one partition adds to a cursor (bytes).
+const TAIL_BYTES_MAX: usize = 1 << 20;
 /// A log ends after this long without a question.
 const LOG_IDLE_MS_MAX: u64 = 24 * 3_600_000;
 /// A log that was asked about within this time never makes room for another, since its consumer may be waiting.
@@ -42,6 +44,9 @@ pub struct ChangeLogs {
     queue_bytes: usize,
     log_bytes: usize,
     bytes_max: usize,
+    tail_bytes_max: usize,
+    /// The number of the latest change.
+    last_number: u64,
     next_search_ms: u64,
     /// The subjects that have changed, each with the members to tell.
     notices: Vec<(Subject, Vec<MemberId>)>,
@@ -61,7 +66,17 @@ struct Log {
 impl ChangeLogs {
     /// Limits the memory of all logs.
     pub fn set_bytes_max(&mut self, bytes_max: usize) {
-        self.bytes_max = bytes_max;
+        self.set_bounds(bytes_max, TAIL_BYTES_MAX);
+    }
+
+    /// Also limits the changes of one partition that an answer names.
+    pub fn set_bounds(&mut self, bytes_max: usize, tail_bytes_max: usize) {
+        (self.bytes_max, self.tail_bytes_max) = (bytes_max, tail_bytes_max);
+    }
+
+    /// Numbers the changes from a hash that no other process has, so that none takes this one's bookmarks for its own.
+    pub fn number_from(&mut self, process_hash: u64) {
+        self.last_number = self.last_number.max(process_hash / 2);
     }
 
     /// The memory in use.
@@ -94,7 +109,7 @@ impl ChangeLogs {
         let log = if let Subject::Prefix(prefix) = &question.subject { self.of_prefixes.get(prefix) } else { None };
         let empty = Queue::default();
         let queue = log.and_then(|log| log.queues.get(asked.partition)).unwrap_or(&empty);
-        view::Replica { question, trie, queue }.view(asked, budget)
+        view::Replica { question, trie, queue, tail_bytes_max: self.tail_bytes_max }.view(asked, budget)
     }
 
     /// Notes that the hash of a key has changed. That of an absent key is 0.
@@ -111,7 +126,8 @@ impl ChangeLogs {
             return;
         }
 
-        let ChangeLogs { of_keys, of_prefixes, queue_bytes, notices, .. } = self;
+        self.last_number += 1;
+        let ChangeLogs { of_keys, of_prefixes, queue_bytes, notices, tail_bytes_max, last_number, .. } = self;
         let mut notify = |log: &mut Log, subject: &dyn Fn() -> Subject| {
             if !log.askers.is_empty() {
                 notices.push((subject(), std::mem::take(&mut log.askers)));
@@ -129,7 +145,8 @@ impl ChangeLogs {
         {
             if upper.starts_with(name) {
                 *queue_bytes -= log.queues.bytes();
-                log.queues.push(partition, key, delta, log.asked_ms);
+                let change = KeyChange { key: key.into(), delta, asked_ms: log.asked_ms, number: *last_number };
+                log.queues.push(partition, change, *tail_bytes_max);
                 *queue_bytes += log.queues.bytes();
                 notify(log, &|| Subject::Prefix(name.clone()));
                 rest = name.len().checked_sub(1).map(|length| &key[..length]);
@@ -190,7 +207,7 @@ impl ChangeLogs {
     /// A busy prefix thus spares a quiet one. One call frees enough to pay for its pass over the logs.
     #[cold]
     fn shrink_longest_logs(&mut self) {
-        let target = self.bytes_max - (self.bytes_max / 16).min(QUEUE_BYTES_MAX);
+        let target = self.bytes_max - (self.bytes_max / 16).min(TAIL_BYTES_MAX);
         let mut excess = self.bytes() - target;
 
         let mut logs = Vec::from_iter(self.of_prefixes.values_mut().map(|log| &mut log.queues));

@@ -1,12 +1,10 @@
 //! The queues of one prefix, and which of their changes go when memory is short.
 
-use super::queue::Queue;
+use super::queue::{KeyChange, Queue};
 use crate::ring::PartitionId;
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 
-/// Bounds the work of undoing a queue, and the keys that it adds to a cursor (bytes).
-pub(super) const QUEUE_BYTES_MAX: usize = 1 << 20;
 /// The memory of an empty queue (bytes).
 const QUEUE_BYTES: usize = 96;
 
@@ -15,8 +13,6 @@ pub(super) struct Queues {
     /// Sorted. Most prefixes have few, for which a tree would take several times the memory.
     by_partition: Vec<(PartitionId, Queue)>,
     bytes: usize,
-    /// The number of the latest change in any of them.
-    last_number: u64,
 }
 
 impl Queues {
@@ -28,24 +24,13 @@ impl Queues {
         self.index_of(partition).ok().map(|index| &self.by_partition[index].1)
     }
 
-    pub fn push(&mut self, partition: PartitionId, key: &[u8], delta: u64, asked_ms: u64) {
+    pub fn push(&mut self, partition: PartitionId, change: KeyChange, tail_bytes_max: usize) {
         let index = self.index_of(partition).unwrap_or_else(|index| {
             self.bytes += QUEUE_BYTES;
             self.by_partition.insert(index, (partition, Queue::default()));
             index
         });
-
-        self.last_number += 1;
-        let number = self.last_number;
-        self.edit(index, |queue| {
-            queue.push(key, delta, asked_ms, number);
-            if queue.bytes() > QUEUE_BYTES_MAX {
-                queue.merge();
-                while queue.bytes() > QUEUE_BYTES_MAX / 2 {
-                    queue.drop_oldest();
-                }
-            }
-        });
+        self.edit(index, |queue| queue.push(change, tail_bytes_max));
     }
 
     /// Merges the changes of hot keys, and then drops the oldest changes of all partitions. Consumers that keep up need neither.

@@ -16,7 +16,11 @@ struct Owner {
 
 impl Owner {
     fn new(bytes_max: usize) -> Owner {
-        Owner { logs: ChangeLogs { bytes_max, ..ChangeLogs::default() }, trie: Trie::new(), time_ms: 0 }
+        Owner {
+            logs: ChangeLogs { bytes_max, tail_bytes_max: TAIL_BYTES_MAX, ..ChangeLogs::default() },
+            trie: Trie::new(),
+            time_ms: 0,
+        }
     }
 
     fn set(&mut self, key: &[u8], hash: u64) {
@@ -25,7 +29,7 @@ impl Owner {
         self.logs.record(PARTITION, key, old.map_or(0, |old| old.hash), hash);
     }
 
-    /// Its fingerprint, and the keys that it names. Without an earlier fingerprint it lists them.
+    /// Its fingerprint or bookmark, and the keys that it names. Without an earlier fingerprint it lists them.
     fn ask(&mut self, subject: &Subject, since: Option<u64>) -> (u64, Option<BTreeSet<Bytes>>) {
         self.time_ms += 1;
         let (operation, subject, time_ms) = (OperationId(0), subject.clone(), self.time_ms);
@@ -37,7 +41,10 @@ impl Owner {
 
         self.logs.register(&question, MemberId(1), time_ms);
         let view = self.logs.view(&question, &asked, &self.trie, &mut KeyBudget::new(question.limit));
-        (view.fingerprint, view.difference.map(|difference| difference.keys.into_iter().map(|(key, _)| key).collect()))
+        (
+            view.bookmark().unwrap_or(view.fingerprint),
+            view.difference.map(|difference| difference.keys.into_iter().map(|(key, _)| key).collect()),
+        )
     }
 }
 
@@ -121,7 +128,7 @@ fn full_logs_keep_the_latest_change_of_each_prefix() {
         let (name, partition) = (format!("{}/", rng.random_range(0..10)), PartitionId(rng.random_range(0..64)));
         owner.logs.record(partition, format!("{name}{step}").as_bytes(), 0, 1);
         let queue = owner.logs.of_prefixes[name.as_bytes()].queues.get(partition);
-        assert!(queue.is_some_and(|queue| queue.keys_since(1, &[0]).is_some()), "step {step}");
+        assert!(queue.is_some_and(|queue| queue.changed_since(1, &[0], TAIL_BYTES_MAX).is_some()), "step {step}");
         assert!(owner.logs.bytes() <= 20_000);
     }
 }
@@ -161,4 +168,45 @@ fn the_empty_prefix_has_no_reserved_names() {
     owner.set(&reserved(b"b"), 1_000);
     assert!(!owner.logs.has_notices());
     assert_eq!(owner.ask(&prefix(""), Some(101)), (101, Some(BTreeSet::new())));
+}
+
+/// The manual promises 120 changes of 30-byte keys for each MiB of memory.
+#[test]
+fn the_logs_of_128_mib_always_reach_as_far_as_the_manual_says() {
+    const PROMISED: u64 = 120 * 128;
+    for partitions in [1, 256, 4_096] {
+        let mut owner = Owner::new((128 << 20) / 64);
+        owner.ask(&prefix(""), None);
+        for number in 0..3 * PROMISED {
+            owner.logs.record(PartitionId((number % partitions) as u16), format!("{number:30}").as_bytes(), 0, 1);
+
+            // Each change adds 1 to its partition's fingerprint.
+            let Some(oldest) = number.checked_sub(PROMISED).filter(|oldest| oldest % 97 == 0) else { continue };
+            let queue = owner.logs.of_prefixes[&b""[..]].queues.get(PartitionId((oldest % partitions) as u16)).unwrap();
+            assert!(queue.oldest_number() <= Some(oldest + 1), "change {oldest} of {number}, in {partitions} partitions");
+        }
+    }
+}
+
+#[test]
+fn a_long_backlog_comes_in_parts_that_only_the_same_process_continues() {
+    let mut owners = [1 << 40, 1 << 50].map(|process_hash| {
+        let (rng, mut owner) = (&mut ChaCha8Rng::seed_from_u64(0), Owner::new(1 << 20));
+        owner.logs.set_bounds(1 << 20, 8_000);
+        owner.logs.number_from(process_hash);
+        owner.ask(&prefix(""), None);
+        (0..1_000).for_each(|number| owner.set(format!("{number}").as_bytes(), rng.random()));
+        owner
+    });
+
+    let (mut since, mut named) = (0, BTreeSet::new());
+    while since != owners[0].trie.summary(b"").sum {
+        assert_eq!(owners[1].ask(&prefix(""), Some(since)).1.is_some(), since == 0);
+        let (next, keys) = owners[0].ask(&prefix(""), Some(since));
+        let keys = keys.expect("the log has every change");
+        assert!((1..=110).contains(&keys.len()), "{}", keys.len());
+        named.extend(keys);
+        since = next;
+    }
+    assert_eq!(named.len(), 1_000);
 }

@@ -1,6 +1,6 @@
 //! Compares one replica with what a cursor says about its partition.
 
-use super::queue::Queue;
+use super::queue::{Changed, Queue};
 use crate::limits::CHANGES_KEY_BYTES_MAX;
 use crate::message::changes::{Difference, Listed, PartitionQuestion, Question, ReplicaView, Subject};
 use crate::message::{INTERNAL_PREFIX, behind_reserved_names, is_reserved_name};
@@ -8,7 +8,7 @@ use crate::storage::trie::Trie;
 use bytes::Bytes;
 use std::collections::BTreeSet;
 
-/// How many more keys an answer should name. One partition's changes are never split, and may exceed it.
+/// How many more keys an answer should name. One partition's changes have a limit of their own, and may exceed it.
 #[derive(Clone, Copy, Debug)]
 pub struct KeyBudget {
     keys: usize,
@@ -37,19 +37,20 @@ pub(super) struct Replica<'a> {
     pub question: &'a Question,
     pub trie: &'a Trie,
     pub queue: &'a Queue,
+    pub tail_bytes_max: usize,
 }
 
 impl Replica<'_> {
     pub fn view(&self, asked: &PartitionQuestion, budget: &mut KeyBudget) -> ReplicaView {
         let fingerprint = self.fingerprint();
         let delivered = asked.delivered.iter().map(|key| self.hash_of(key)).collect();
-        let difference = self.changed_keys(asked, fingerprint).map(|changed| {
+        let difference = self.changed_keys(asked, fingerprint).map(|Changed { keys: changed, bookmark }| {
             let mut keys = Vec::from_iter(changed.into_iter().map(|key| (Bytes::copy_from_slice(key), self.hash_of(key))));
-            // The listing comes first, so that constant changes cannot hold it up.
+            // The listing comes first, so that hot keys cannot hold it up. It waits only for a consumer that is far behind.
             let changed_count = keys.len();
-            let listed = self.list(&asked.listed, budget, &mut keys);
+            let listed = if bookmark.is_some() { asked.listed.clone() } else { self.list(&asked.listed, budget, &mut keys) };
             keys[..changed_count].iter().for_each(|(key, _)| budget.spend(key));
-            Difference { keys, listed }
+            Difference { keys, listed, bookmark }
         });
         ReplicaView { fingerprint, delivered, difference }
     }
@@ -69,22 +70,25 @@ impl Replica<'_> {
     }
 
     /// The listed keys that may differ from the cursor's states. `None` if they are unknown.
-    fn changed_keys(&self, asked: &PartitionQuestion, fingerprint: u64) -> Option<BTreeSet<&[u8]>> {
+    fn changed_keys(&self, asked: &PartitionQuestion, fingerprint: u64) -> Option<Changed<'_>> {
         if asked.listed == Listed::None {
-            return Some(BTreeSet::new());
+            return Some(Changed::default());
         }
 
-        let mut keys = match (self.queue.keys_since(fingerprint, &asked.fingerprints), &self.question.subject) {
-            (Some(keys), _) => keys,
+        let logged = self.queue.changed_since(fingerprint, &asked.fingerprints, self.tail_bytes_max);
+        let mut changed = match (logged, &self.question.subject) {
+            (Some(changed), _) => changed,
             // Nothing else can differ, so the cursor of a key never ends.
-            (None, Subject::Key(key)) => BTreeSet::from([&key[..]]),
+            (None, Subject::Key(key)) => Changed { keys: BTreeSet::from([&key[..]]), bookmark: None },
             (None, Subject::Prefix(_)) => return None,
         };
-        if let Some(recent_ms) = self.question.recent_ms {
-            keys.extend(self.queue.keys_after(recent_ms));
+        if let Some(recent_ms) = self.question.recent_ms
+            && changed.bookmark.is_none()
+        {
+            changed.keys.extend(self.queue.keys_after(recent_ms));
         }
-        keys.retain(|key| asked.listed.includes(key));
-        Some(keys)
+        changed.keys.retain(|key| asked.listed.includes(key));
+        Some(changed)
     }
 
     /// Appends the next keys of the listing, and returns how far that gets. Requires: the budget is not spent.
