@@ -121,6 +121,11 @@ impl Peer {
         self.replica.held_memory_in_use()
     }
 
+    /// The memory of the requests for changes, with the pages that they are reading (bytes).
+    pub(crate) fn feed_bytes(&self) -> usize {
+        self.feeds.bytes()
+    }
+
     /// Alarms for current disk and memory shortages.
     fn shortages(&self) -> impl Iterator<Item = String> {
         let store = self.replica.store();

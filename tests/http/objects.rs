@@ -4,7 +4,6 @@ use crate::harness::http::{Endpoint, JSON, Request, Response, begin};
 use crate::harness::process::run;
 use crate::harness::{Cluster, Frontend, assert_contains, machine, put, tools, until};
 use henge::message::{Body, Typed};
-use henge::unstable::limits::DRAIN_DEADLINE_MS;
 use serde_json::json;
 use std::path::Path;
 use std::process::Command;
@@ -69,7 +68,8 @@ async fn a_paused_reader_is_served_until_connections_run_short() {
     first.write_all(&request).await.unwrap();
     second.write_all(&request).await.unwrap();
     until_metric("henge_buffer_bytes{class=\"responses\"} 2000000").await;
-    tokio::time::sleep(Duration::from_millis(DRAIN_DEADLINE_MS + 500)).await;
+    // A response is overdue after 10 s.
+    tokio::time::sleep(Duration::from_millis(10_500)).await;
     assert!(is_complete(first).await);
 
     let mut others = Vec::new();

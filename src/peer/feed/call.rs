@@ -144,7 +144,7 @@ impl FeedCall {
     /// Starts the reads that are due, and goes on after the last.
     pub fn deliver(&mut self, cx: &mut Cx<'_>, services: &mut Services<'_>) -> Ending {
         let Stage::Delivering(delivery) = &mut self.stage else { return None };
-        while let Some(key) = delivery.next_read(cx.now.monotonic_ms) {
+        while let Some(key) = delivery.next_read(cx.cluster, services.replica, cx.now.monotonic_ms) {
             services.requests.read_for_feed(cx, services.replica, self.id, key, self.request.last_writer_wins);
         }
         if delivery.is_reading() {

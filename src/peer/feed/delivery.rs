@@ -1,10 +1,12 @@
 //! Reads the keys that a cursor has announced, until a page is full.
 
 use crate::coordinator::feed::Cursor;
-use crate::limits::{BATCH_IN_FLIGHT_MAX, VALUE_BYTES_MAX};
-use crate::message::Found;
+use crate::limits::{BATCH_IN_FLIGHT_MAX, REPLY_BYTES_PER_COST, VALUE_BYTES_MAX};
+use crate::message::{Found, Part};
 use crate::peer::cluster::Cluster;
 use crate::peer::outgoing::FeedValue;
+use crate::peer::replica::Replica;
+use crate::peer::request::large_read::cost_of_part;
 use bytes::Bytes;
 use std::collections::VecDeque;
 
@@ -20,6 +22,8 @@ pub(super) struct Delivery {
     pub events: Vec<(Bytes, Option<Found>)>,
     unread: VecDeque<Bytes>,
     in_flight: usize,
+    /// The size that the local replica gives for the values that have been requested since none was in flight.
+    expected_bytes: usize,
     limit: usize,
     bytes: usize,
     largest_bytes: usize,
@@ -34,25 +38,40 @@ impl Delivery {
         });
         let unread = readable.map(|(_, key)| key.clone()).collect();
         let due_ms = monotonic_ms + READING_MS_MAX;
-        Delivery { cursor, events: Vec::new(), unread, in_flight: 0, limit: limit as usize, bytes: 0, largest_bytes: 1, due_ms }
+        Delivery {
+            cursor,
+            events: Vec::new(),
+            unread,
+            in_flight: 0,
+            expected_bytes: 0,
+            limit: limit as usize,
+            bytes: 0,
+            largest_bytes: 1,
+            due_ms,
+        }
     }
 
     /// The next key to read, if the page is likely to have room for it.
-    pub fn next_read(&mut self, monotonic_ms: u64) -> Option<Bytes> {
+    pub fn next_read(&mut self, cluster: &Cluster, replica: &mut Replica, monotonic_ms: u64) -> Option<Bytes> {
         let fitting = PAGE_BYTES.saturating_sub(self.bytes).div_ceil(self.largest_bytes).min(self.limit - self.events.len());
-        // The window grows with each result, because the first may show that one value fills the page.
+        // Only an owner knows the sizes. Elsewhere the window grows with each result, and the owners pace their large values.
         let window = fitting.min(1 + self.events.len()).min(BATCH_IN_FLIGHT_MAX);
-        if self.in_flight >= window || monotonic_ms >= self.due_ms {
+        if self.in_flight >= window || self.bytes() >= PAGE_BYTES || monotonic_ms >= self.due_ms {
             return None;
         }
 
         let key = self.unread.pop_front()?;
         self.in_flight += 1;
+        self.expected_bytes += REPLY_BYTES_PER_COST * cost_of_part(cluster, replica, &key, || Part::Whole).unwrap_or(0);
         Some(key)
     }
 
     pub fn on_read(&mut self, cluster: &Cluster, value: Option<FeedValue>) {
         self.in_flight -= 1;
+        if self.in_flight == 0 {
+            self.expected_bytes = 0;
+        }
+
         let Some(FeedValue { key, found, hashes }) = value else { return };
         if self.bytes >= PAGE_BYTES {
             return;
@@ -63,6 +82,11 @@ impl Delivery {
         self.largest_bytes = self.largest_bytes.max(bytes);
         self.cursor.deliver(cluster.partition_of(&key), &key, hashes);
         self.events.push((key, found));
+    }
+
+    /// The memory of the page so far, and of the reads in flight.
+    pub fn bytes(&self) -> usize {
+        self.bytes + self.expected_bytes
     }
 
     pub fn is_reading(&self) -> bool {

@@ -21,6 +21,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// The calls that compare or read at a time. It bounds their memory, and the step after a change that wakes thousands.
 const RUNNING_MAX: usize = 16;
+/// A smaller peer runs one call for this much of its memory (bytes).
+const MEMORY_PER_RUNNING: usize = 32 << 20;
 /// The calls that are not running take up to 1/n of the memory.
 const MEMORY_SHARE: usize = 32;
 /// When that is used up, the calls whose clients have left end. Each check is a system call, so this many are made per millisecond.
@@ -43,6 +45,8 @@ pub(super) struct Feeds {
     timers: BTreeSet<(u64, FeedId)>,
     bytes: usize,
     next_client_check_ms: u64,
+    /// How many calls may run.
+    running_max: usize,
     /// Present while the store may have change logs.
     log_check_ms: Option<u64>,
     is_draining: bool,
@@ -62,6 +66,7 @@ impl Services<'_> {
 
 impl Feeds {
     pub fn on_call(&mut self, cx: &mut Cx<'_>, services: &mut Services<'_>, from: Origin, request: ChangesRequest) {
+        self.running_max = (services.replica.store().memory().bytes_max / MEMORY_PER_RUNNING).clamp(2, RUNNING_MAX);
         self.last_id.0 += 1;
         let requester = cx.outgoing.requesters.remove(from);
         let call = Box::new(FeedCall::new(self.last_id, from, requester, request, cx.now.monotonic_ms));
@@ -136,6 +141,12 @@ impl Feeds {
         self.is_draining = true;
     }
 
+    /// The memory of all calls, with the pages that they are reading (bytes).
+    pub fn bytes(&self) -> usize {
+        let page_bytes = |id| if let Stage::Delivering(delivery) = &self.calls[id].stage { delivery.bytes() } else { 0 };
+        self.bytes + self.delivering.iter().map(page_bytes).sum::<usize>()
+    }
+
     /// True if [`Feeds::finish_batch`] has work, apart from results of reads and changes of keys.
     #[inline]
     pub fn is_due(&self, now: Now) -> bool {
@@ -198,7 +209,7 @@ impl Feeds {
     }
 
     fn next_to_run(&self) -> Option<FeedId> {
-        self.queued.first().copied().filter(|_| self.delivering.len() + self.comparing.len() < RUNNING_MAX)
+        self.queued.first().copied().filter(|_| self.delivering.len() + self.comparing.len() < self.running_max)
     }
 
     fn notify(&mut self, ids: Vec<FeedId>) {

@@ -161,7 +161,13 @@ pub(super) fn cost_of_value(replica: &Replica, partition: PartitionId, key: &[u8
     Some(replica.store().read_cost(partition, key, lookup)).filter(|cost| *cost >= RESERVED_READ_COST_MIN)
 }
 
-fn cost_of_part(cluster: &Cluster, replica: &mut Replica, key: &Bytes, part: impl FnOnce() -> Part) -> Option<usize> {
+/// Like [`cost_of_value`], for a part of any key. `None` also if this peer does not own it.
+pub(in crate::peer) fn cost_of_part(
+    cluster: &Cluster,
+    replica: &mut Replica,
+    key: &Bytes,
+    part: impl FnOnce() -> Part,
+) -> Option<usize> {
     let partition = cluster.partition_to_serve(key).ok().filter(|partition| cluster.is_owner(*partition))?;
     let cost = cost_of_value(replica, partition, key, LookupHint::default())?;
 

@@ -29,7 +29,7 @@ impl Driver {
 
     pub(super) fn review_memory(&mut self, now_ms: u64) {
         let links: usize = self.links.values().map(|link| link.connection.queued_bytes()).sum();
-        self.internal.set(links + self.frontends.monitor().scripts.grants.needed_bytes());
+        self.internal.set(links + self.peer.feed_bytes() + self.frontends.monitor().scripts.grants.needed_bytes());
         let buffers = self.ledger.total();
         let connections = self.clients.len() * CONNECTION_BYTES + self.peer.channel_stats().memory_bytes;
         let eviction = if self.peer.has_cache() { limits::MEMORY_BYTES_FOR_EVICTION } else { 0 };
