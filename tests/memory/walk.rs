@@ -11,7 +11,7 @@ use crate::harness::{Cluster, Frontend, bytes, get, is_long, put, sized};
 use crate::negotiation::{CLIENT_HELLO, frame};
 use crate::resp::slow_readers::growing_reads;
 use crate::resp_client::{Redis, encoded};
-use crate::security::connection::Message;
+use crate::security::Message;
 use crate::security::operations::{self, Need};
 use bytes::Bytes;
 use henge::message::{Body, Expiry, KeyOperation, List, Mutation, Quorum, Transaction};

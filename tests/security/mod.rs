@@ -2,13 +2,15 @@
 
 mod authority;
 mod certificates;
-pub mod connection;
+mod connection;
 mod matrix;
 pub mod operations;
 mod renewal;
 mod rollout;
 mod sentinel;
 mod tokens;
+
+pub use connection::Message;
 
 use crate::harness::process::CommandOutput;
 use crate::harness::s3::Credentials;
