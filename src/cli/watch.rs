@@ -97,7 +97,8 @@ pub async fn run(args: Args, global: &GlobalArgs) -> Result<(), Exit> {
         let (reply, received_ms) = tokio::select! {
             biased;
             Some(signal) = async { Some(signals.as_mut()?.next().await) } => {
-                return if args.once { Err(Exit::new(Exit::REFUSED, format!("stopped by {signal} before catching up"))) } else { Ok(()) };
+                let unfinished = Exit::new(Exit::REFUSED, format!("stopped by {signal} before catching up"));
+                return if args.once { Err(unfinished) } else { Ok(()) };
             }
             received = persist(async || next_reply(&mut client, &follower, &args, global).await) => received?,
         };

@@ -65,12 +65,12 @@ impl Mirror {
     }
 }
 
-/// At either size, the writes during the listing fill the change logs several times.
+/// At either size, the writes during the listing overflow the change logs.
 #[tokio::test]
 async fn a_consumer_that_is_twice_as_fast_as_the_writes_ends_its_listing_across_a_rolling_restart_at_scale() {
-    let (keys, key_bytes, memory, partitions) = sized((3_000, 2_000, "128MiB", "16"), (1_000_000, 30, "512MiB", "256"));
+    let (keys, key_bytes, memory) = sized((3_000, 2_000, "128MiB"), (1_000_000, 30, "512MiB"));
     let cluster = Cluster::new("changes-listing", 3).flags(&["--sync", "never", "--memory", memory]);
-    let mut cluster = cluster.form_with(&["--partitions", partitions]).await;
+    let mut cluster = cluster.form_with(&["--partitions", "256"]).await;
     let mut mirror = Mirror::new(&cluster, "key", key_bytes).await;
     mirror.write(keys, keys).await;
 

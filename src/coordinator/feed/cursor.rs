@@ -60,9 +60,11 @@ impl Cursor {
         has_announced
     }
 
-    /// Starts the lost partitions again, and returns their numbers. The consumer must remove their keys before it saves this cursor.
+    /// Starts the lost partitions again, and returns their numbers. The consumer must remove their keys before it saves this
+    /// cursor.
     ///
-    /// Only a cursor that the consumer has saved may be used. It might otherwise crash, and return to one that an owner knows again.
+    /// Only a cursor that the consumer has saved may be used. It might otherwise crash, and return to one that an owner knows
+    /// again.
     pub fn restart_lost(&mut self) -> Vec<u16> {
         let mut restarted = Vec::new();
         for (position, partition) in self.positions.iter_mut().zip(self.first_partition..) {

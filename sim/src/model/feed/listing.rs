@@ -18,14 +18,14 @@ const PHASE_EVENTS: usize = 1_000;
 const BACKLOG: usize = 700;
 const PAGES_MAX: usize = 5_000;
 
-/// Runs it with one partition and with many.
+/// Runs it with one partition, and with so many that the logs cannot wait for a page of each.
 pub(crate) fn run(seed: u64, _print_trace: bool) -> Vec<Violation> {
     let cursor_key = CursorKey::new(&[0; 16]);
     let violation = |partitions: usize| {
         let what = Run::new(SimRng::new(seed, partitions as u64), &cursor_key).list(partitions).err()?;
         Some(Violation::new("feed", format!("{what}, with {partitions} partitions")))
     };
-    [1, 16].into_iter().filter_map(violation).collect()
+    [1, 64].into_iter().filter_map(violation).collect()
 }
 
 impl Run<'_> {
@@ -59,7 +59,7 @@ impl Run<'_> {
         (cluster.partitions, cluster.is_at_rest) = (partitions, true);
         cluster.writes.clear();
         cluster.keys =
-            (0..KEYS).map(|number| Bytes::from(format!("{}{number:05}", char::from(b'a' + number as u8 % 16)))).collect();
+            (0..KEYS).map(|number| Bytes::from(format!("{}{number:05}", char::from(b'0' + number as u8 % 64)))).collect();
         cluster.replicas = (0..3).map(|member| Replica::new(MemberId(member), partitions, TAIL_BYTES)).collect();
         cluster.replicas.iter_mut().for_each(|replica| replica.limit_logs(LOG_BYTES));
         cluster.keys.clone().iter().for_each(|key| self.overwrite(key));

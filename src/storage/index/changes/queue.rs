@@ -1,8 +1,8 @@
 //! The recent changes of one subject's keys in one partition.
 //!
-//! The newest changes are the *tail*, which one answer can name, and in which those of a key may be merged. Older ones are *frozen*.
-//! An answer that cannot name all changes stops at a frozen one, and returns a *bookmark*: the fingerprint after that change, plus
-//! its number. No other log has that number, so only this one continues from the bookmark.
+//! The newest changes are the *tail*, which one answer can name, and in which those of a key may be merged. Older ones are
+//! *frozen*. An answer that cannot name all changes stops at a frozen one, and returns a *bookmark*: the fingerprint after that
+//! change, plus its number. No other log has that number, so only this one continues from the bookmark.
 
 use crate::broken::unless_mutant;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -58,7 +58,8 @@ impl Queue {
         }
     }
 
-    /// The changes that lead from one of the `earlier` fingerprints or bookmarks to `fingerprint`. `None` if the queue has lost some.
+    /// The changes that lead from one of the `earlier` fingerprints or bookmarks to `fingerprint`. `None` if the queue has lost
+    /// some.
     pub fn changed_since(&self, fingerprint: u64, earlier: &[u64], tail_bytes_max: usize) -> Option<Changed<'_>> {
         let found = self.undo_until(fingerprint, earlier);
         let (start, state) = unless_mutant!(GapSkipped, found?, found.unwrap_or_default());
