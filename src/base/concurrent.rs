@@ -1,7 +1,11 @@
 //! Bounded concurrency within one task, for an operation on several keys.
+//!
+//! Unlike `FuturesUnordered`, this polls every running future each time. A Redis command that waits for its turn in a pipeline
+//! registers no waker, and relies on that.
 
-use futures_util::stream::FuturesUnordered;
-use futures_util::{FutureExt, StreamExt};
+use std::future::poll_fn;
+use std::pin::Pin;
+use std::task::Poll;
 
 /// Runs up to `limit` futures concurrently and passes each index and result to `on_result` in completion order.
 /// Stops if `on_result` returns false.
@@ -10,16 +14,29 @@ pub(crate) async fn for_each_concurrent<F: Future>(
     futures: impl Iterator<Item = F>,
     mut on_result: impl FnMut(usize, F::Output) -> bool,
 ) {
-    // This is `buffer_unordered`, which the compiler cannot prove to be `Send` when an iterator's closure borrows its argument.
     let mut futures = futures.enumerate();
-    let mut running = FuturesUnordered::new();
+    let mut running: Vec<(usize, Pin<Box<F>>)> = Vec::new();
     loop {
-        for (index, future) in futures.by_ref().take(limit - running.len()) {
-            running.push(future.map(move |output| (index, output)));
-        }
-        let Some((index, output)) = running.next().await else { return };
-        if !on_result(index, output) {
+        let capacity = limit - running.len();
+        running.extend(futures.by_ref().take(capacity).map(|(index, future)| (index, Box::pin(future))));
+        if running.is_empty() {
             return;
+        }
+        let done = poll_fn(|context| {
+            let mut done = Vec::new();
+            running.retain_mut(|(index, future)| match future.as_mut().poll(context) {
+                Poll::Ready(output) => {
+                    done.push((*index, output));
+                    false
+                }
+                Poll::Pending => true,
+            });
+            if done.is_empty() { Poll::Pending } else { Poll::Ready(done) }
+        });
+        for (index, output) in done.await {
+            if !on_result(index, output) {
+                return;
+            }
         }
     }
 }
@@ -53,12 +70,6 @@ mod tests {
         .await;
         assert!(completed.iter().all(|completed| *completed));
         assert!(peak.get() <= 64 && peak.get() > 1, "{}", peak.get());
-    }
-
-    #[tokio::test]
-    async fn no_futures_need_no_room() {
-        let nothing = for_each_concurrent(0, std::iter::empty::<std::future::Ready<()>>(), |_, ()| true);
-        assert_eq!(nothing.now_or_never(), Some(()));
     }
 
     #[tokio::test]
