@@ -249,7 +249,7 @@ async fn the_manuals_recipes_load_dumps_decoded_and_refuse_leased_keys() {
     let manual = include_str!("../docs/use/import-export.md");
     for (program, dump, code, messages) in [("consul kv", consul, 0, &[][..]), ("etcdctl get", etcd, 4, &["line 2", "lease 7587"])]
     {
-        save(&cluster, "FILE", dump);
+        save(&cluster, "FILE", dump.replace('\n', ""));
         let refused = shell(&cluster, "henge put app/ old; henge put app/port old; henge load FILE").await;
         assert_eq!(refused.code, Some(4), "{refused:?}");
         assert_contains(&refused.stderr, &["docs/use/import-export.md"]);

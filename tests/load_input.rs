@@ -344,7 +344,10 @@ fn a_value_that_equals_the_name_of_the_key_is_no_header() {
     for (table, key, keys) in [
         ("id,state,code\n1,Ohio,OH\n2,Idaho,ID\n3,Iowa,IA\n", "ID", "1 2 3"),
         ("id,state,code\n\n2,Idaho,ID\n", "ID", "2"),
-        ("id,state\nOH,Ohio\nID,Idaho\n", "ID", "OH ID"),
+        ("id,note,code\n1,\"a\nb\",OH\n2,Idaho,ID\n", "ID", "1 2"),
+        ("Export;2024-01-01\nid;name\n1;Ann\n", "id", "1"),
+        ("id,state\nOH,Ohio\nID,Idaho\n", "ID --header-line 1", "OH ID"),
+        ("name,value,kind\nname,value,x\n", "name --header-line 1", "name"),
         ("user,role\nann,user\nbo,user\n", "user", "ann bo"),
     ] {
         let outcome = read(table, &format!("--key {key}"));
@@ -352,15 +355,27 @@ fn a_value_that_equals_the_name_of_the_key_is_no_header() {
         assert_eq!((found.join(" "), outcome.messages.len()), (keys.into(), 0), "{outcome:?}");
     }
     assert_message("code,state\nID,Idaho\nIA,Iowa\n", "--key id", 0, &["stopped at line 1", "line 2", "--header-line"]);
+    assert_message("no,state,code\n1,Ohio,\n2,Idaho,ID\n3,Iowa,IA\n", "--key ID", 0, &["stopped at line 1", "line 3"]);
+    assert_message("id,a\n1,x\n", "--key id --header-line 200", 0, &["line 200", "first 100 rows"]);
 }
 
 #[test]
 fn a_title_that_names_the_key_is_not_taken_for_the_header() {
-    for title in ["Sorted by,name\n\n", "Sorted by,Name\n", "Sorted by,name\nDate,today\n", "Sorted by;name\n\n", "name,Ann\n,\n"] {
+    for title in [
+        "Sorted by,name\n\n",
+        "Sorted by,Name\n",
+        "Sorted by,name\nDate,today\n",
+        "Sorted by,Name\nAuthor,Bo\n",
+        "Sorted by;name\n\n",
+        "name,Ann\n,\n",
+    ] {
         let table = format!("{title}name,city\nAnn,Oslo\n");
         let line = title.lines().count() + 1;
         assert_message(&table, "--key name", 0, &[&format!("stopped at line {line}"), "line 1", "--header-line"]);
         assert_records(&table, &format!("--key name --header-line {line}"), &[r#"Ann {"name":"Ann","city":"Oslo"}"#]);
+    }
+    for title in ["Sorted by,Name\n\n", "Sorted by,name\n"] {
+        assert_message(format!("{title}name,2023\nAnn,5\n"), "--key name", 0, &["line 1", "--header-line"]);
     }
 }
 
@@ -368,7 +383,7 @@ fn a_title_that_names_the_key_is_not_taken_for_the_header() {
 fn a_second_header_with_other_columns_stops_the_load() {
     assert_message("id,name,city\n1,Ann,Oslo\nid,city,name\n2,Rome,Bo\n", "--key id", 0, &["stopped at line 3", "header"]);
     let first = format!("id,name,city\n{}", "1,Ann,Oslo\n".repeat(200));
-    for header in ["id,city,name", "City,ID,Name", "\u{feff}\"id\",\"city\",\"name\"", "id,zip,street", "id,city"] {
+    for header in ["id,city,name", "City,ID,Name", "\u{feff}\"id\",\"city\",\"name\"", "id,zip,street", "ID,2023,2024", "id,city"] {
         assert_message(format!("{first}{header}\n2,Rome,Bo\n"), "--key id", 200, &["stopped at line 202", "header"]);
     }
     assert_message(format!("{first}ID,Name,City\n2,Bo,Rome\n"), "--key id", 201, &["line 202", "repeats the header"]);
@@ -388,7 +403,9 @@ fn a_surplus_cell_is_an_error_even_if_it_is_empty() {
     }
     assert_message("2,Lee,Bo,556,\n1,Ann,555,\n", "--key a --columns a,b,c,d", 1, &["line 1", "quote cells"]);
     assert_eq!(read("id,name,note\n1,Ng, Al,\n2,Lee, Bo,\n", "--key id").messages.len(), 2);
-    assert_records("id,a\n1,x,\n2,y,\n", "--key id", &[r#"1 {"id":"1","a":"x"}"#, r#"2 {"id":"2","a":"y"}"#]);
+    for table in ["id,a\n1,x,\n2,y,\n", "id, a\n1, x,\n2, y,\n"] {
+        assert_records(table, "--key id", &[r#"1 {"id":"1","a":"x"}"#, r#"2 {"id":"2","a":"y"}"#]);
+    }
 }
 
 #[test]
@@ -400,6 +417,9 @@ fn quotes_that_may_join_whole_rows_stop_the_load() {
             let rows = ["--no-quoting", "--quoting"].map(|flag| read(&table, &format!("--key id {flag}")).records.len());
             assert_eq!(rows, [3, 1], "{table}");
         }
+    }
+    for (table, flag) in [("id,a\n1,\"Open\n2,12\"\n", r"--escape \"), ("id,a,b\n1,\"Open, x\n2,12\",y\n", "")] {
+        assert_eq!(read(table, &format!("--key id {flag}")).records.len(), 0, "{table}");
     }
     assert_records("id,a\n1,\"Main St\nSalem, OR\"\n", "--key id", &[r#"1 {"id":"1","a":"Main St\nSalem, OR"}"#]);
 }
@@ -421,7 +441,12 @@ fn a_point_that_may_group_thousands_is_named() {
 fn indentation_is_not_taken_for_padding() {
     let rows = "0, hello\n1,    indented\n";
     assert_records(rows, "--key n --columns n,a", &[r#"0 {"n":"0","a":" hello"}"#, r#"1 {"n":"1","a":"    indented"}"#]);
-    assert_records(format!("n, a\n{rows}"), "--key n", &[r#"0 {"n":"0","a":"hello"}"#, r#"1 {"n":"1","a":"   indented"}"#]);
+    assert_records(format!("n, a\n{rows}"), "--key n", &[r#"0 {"n":"0","a":"hello"}"#, r#"1 {"n":"1","a":"indented"}"#]);
+    assert_records(
+        "0, a,\n1, b, c\n",
+        "--key n --columns n,a,b",
+        &[r#"0 {"n":"0","a":"a","b":""}"#, r#"1 {"n":"1","a":"b","b":"c"}"#],
+    );
     assert_records("id | count\n 7 |     5\n", "--key id", &[r#"7 {"id":"7","count":"5"}"#]);
 }
 
@@ -572,6 +597,7 @@ proptest! {
         }
         let record = |cell: &String| format!("k {}", serde_json::json!({ "cell": cell, "id": "k" }));
         let expected = Vec::from_iter(cells.iter().map(|(cell, _)| record(cell)));
-        prop_assert_eq!(&read(table, r"--key id --columns cell,id --escape \ --backslashes text --delimiter ,").records[1..], expected);
+        let flags = r"--key id --columns cell,id --escape \ --backslashes text --delimiter , --quoting";
+        prop_assert_eq!(&read(table, flags).records[1..], expected);
     }
 }

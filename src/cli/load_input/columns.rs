@@ -19,10 +19,6 @@ pub(super) struct Column {
     pub(super) is_parsed: bool,
     /// True if the point in a number such as `1.250` is known to be a decimal point.
     pub(super) has_decimal_point: bool,
-    /// The number of spaces before its name.
-    pub(super) indent: usize,
-    /// The number of characters of its name, with the spaces around it.
-    width: usize,
 }
 
 /// Makes a column of each name, which may have spaces around it.
@@ -38,7 +34,7 @@ pub(super) fn from_names(names: &[impl AsRef<str>]) -> Result<Vec<Column>, Strin
         while is_unnamed && taken.contains(&*name) {
             name.push('_');
         }
-        Column { name, is_unnamed, indent: indent_of(written), width: written.chars().count(), ..Column::default() }
+        Column { name, is_unnamed, ..Column::default() }
     };
     Ok(names.iter().map(AsRef::as_ref).zip(1..).map(column).collect())
 }
@@ -54,11 +50,6 @@ impl Column {
     /// True if the cell repeats the column's cell in the header, in any letter case.
     pub(super) fn is_named_by(&self, cell: &str) -> bool {
         bare_name(cell).eq_ignore_ascii_case(if self.is_unnamed { "" } else { &self.name })
-    }
-
-    /// Trims a cell of a table with padding. More spaces than precede the column's name are text, unless they align the cell.
-    pub(super) fn unpad<'a>(&self, cell: &'a str) -> &'a str {
-        if cell.chars().count() == self.width { cell.trim() } else { cell[indent_of(cell).min(self.indent)..].trim_end() }
     }
 
     /// Appends a cell as JSON. Spreadsheets write booleans in capitals.
@@ -100,9 +91,4 @@ fn may_group_thousands(number: &str) -> bool {
     let is_group = |digits: &str| digits.len() <= 3 && digits.bytes().all(|byte| byte.is_ascii_digit());
     let Some((high, low)) = number.trim_start_matches('-').split_once('.') else { return false };
     is_group(high) && !high.starts_with('0') && is_group(low) && low.len() == 3
-}
-
-/// The number of spaces at the start of a cell.
-pub(super) fn indent_of(cell: &str) -> usize {
-    cell.len() - cell.trim_start_matches([' ', '\t']).len()
 }

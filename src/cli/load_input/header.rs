@@ -29,6 +29,8 @@ struct Row {
     dialect: Dialect,
     line: u64,
     follows_gap: bool,
+    /// True if the sample ends inside it.
+    is_cut: bool,
     cells: Vec<String>,
 }
 
@@ -92,11 +94,19 @@ impl Row {
 fn sample(text: &Text<'_>, dialect: Dialect) -> Vec<Row> {
     let mut rows = Rows::new(text.preview(), dialect);
     let mut sample: Vec<Row> = Vec::new();
+    let mut next_line = u64::MAX;
     while sample.len() < SAMPLE_ROWS && rows.advance() == Ok(true) {
         let is_cut = !text.is_complete() && rows.text().pending().is_empty();
-        let follows_gap = sample.last().is_some_and(|above| above.line + 1 < rows.line);
+        let follows_gap = next_line < rows.line;
+        next_line = rows.line + rows.text().taken().lines().count() as u64;
         if !is_cut || sample.is_empty() {
-            sample.push(Row { dialect, line: rows.line, follows_gap, cells: rows.unchecked.iter().map(String::from).collect() });
+            sample.push(Row {
+                dialect,
+                line: rows.line,
+                follows_gap,
+                is_cut,
+                cells: rows.unchecked.iter().map(String::from).collect(),
+            });
         }
     }
     sample
@@ -104,6 +114,12 @@ fn sample(text: &Text<'_>, dialect: Dialect) -> Vec<Row> {
 
 /// `line` is that of `--header-line`.
 fn find_header<'a>(rows: &'a [Row], key: &str, line: Option<u64>) -> Result<&'a Row, InputError> {
+    if let Some(line) = line.filter(|line| rows.iter().all(|row| row.line != *line)) {
+        return Err(InputError::at(
+            line,
+            format!("--header-line must name one of the first {SAMPLE_ROWS} rows that are not blank"),
+        ));
+    }
     let rows = || rows.iter().filter(|row| line.is_none_or(|line| row.line == line));
     let mut named = Vec::from_iter(rows().filter(|row| row.spelling(key).is_some()));
     if named.is_empty() {
@@ -121,16 +137,24 @@ fn find_header<'a>(rows: &'a [Row], key: &str, line: Option<u64>) -> Result<&'a 
 
     // The name may be a word of a title above the real header, or a value in the data. A value tends to recur, or stand by numbers.
     let is_rival_below = |row: &&Row| {
-        let is_spelled_alike = row.spelling(key).is_some_and(|name| header.spelling(key) == Some(name));
+        let Some(name) = row.spelling(key) else { return false };
+        let starts_with_name = !has_number(&row.cells[..1]);
+        let is_likely = header.spelling(key) == Some(name) || (name == key && starts_with_name);
+        let is_next = row.line == header.line + 1;
         match (row.follows_gap || row.filled() > header.filled(), has_number(&row.cells)) {
-            (true, has_number) => is_spelled_alike || !has_number,
-            (false, has_number) => !has_number && named.len() == 1 && (is_spelled_alike || row.line == header.line + 1),
+            (true, has_number) => is_likely || !has_number,
+            (false, false) => named.len() == 1 && (is_likely || is_next),
+            (false, true) => is_likely && is_next && starts_with_name,
         }
     };
     // The real header may lack the name. In a title, a space follows each comma.
     let is_rival_above = |row: &&Row| {
-        let is_adjacent = row.dialect == header.dialect && row.line + 1 == header.line;
-        is_adjacent && row.filled() >= header.filled().max(2) && !row.cells.iter().any(|cell| cell.starts_with(' '))
+        let is_near = match has_number(&header.cells) {
+            true => row.line + 1 == header.line || (row.line < header.line && row.filled() == header.filled()),
+            false => row.line + 1 == header.line && !has_number(&row.cells),
+        };
+        let is_prose = row.cells.iter().any(|cell| cell.starts_with(' '));
+        row.dialect == header.dialect && is_near && row.filled() >= header.filled().max(2) && !is_prose
     };
     match named.iter().copied().find(is_rival_below).or_else(|| rows().find(is_rival_above)) {
         Some(rival) => Err(second_header(rival.line, header.line)),
@@ -145,7 +169,7 @@ fn find_by_width(rows: &[Row], width: usize, mut dialects: Vec<Dialect>) -> Resu
     dialects.sort_by_key(|dialect| Reverse(count(*dialect)));
 
     match (&dialects[..], rows.iter().max_by_key(|row| (Reverse(row.line), row.cells.len()))) {
-        ([best, ..], Some(first)) if count(*best) == 0 => {
+        ([best, ..], Some(first)) if count(*best) == 0 && !first.is_cut => {
             let (names, cells) = (plural(width, "name"), plural(first.cells.len(), "cell"));
             let reason = format!("--columns has {names}, but the first row has {cells}; name every column, or set --delimiter");
             Err(InputError::at(first.line, reason))

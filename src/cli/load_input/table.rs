@@ -2,7 +2,7 @@
 
 use super::super::layout::plural;
 use super::super::load_lines::push_string;
-use super::columns::{self, Column, has_number, indent_of, shows_decimal_point};
+use super::columns::{self, Column, shows_decimal_point};
 use super::header::{Layout, second_header};
 use super::key::KeyFields;
 use super::rows::{Cell, Rows};
@@ -65,7 +65,7 @@ impl<'a> TableReader<'a> {
             is_padded.then(|| "the table is padded with spaces, so unquoted cells are trimmed".into()),
         ];
         let notes = notes.into_iter().flatten().collect();
-        let width = row_width(&columns, &sample);
+        let width = row_width(&columns, &sample, is_padded);
         let options = options.clone();
         Ok(TableReader { rows, options, header_line, columns, width, key, key_columns, is_padded, totals_line: None, notes })
     }
@@ -100,9 +100,9 @@ impl<'a> TableReader<'a> {
         let dialect = self.rows.dialect;
         let is_row = |line: &&str| {
             let cells = || line.split(char::from(dialect.delimiter));
-            cells().count() == self.width && (dialect.delimiter == b'\t' || !cells().skip(1).any(|cell| cell.starts_with(' ')))
+            cells().count() == self.width && (dialect.delimiter == b'\t' || !cells().skip(1).all(|cell| cell.starts_with(' ')))
         };
-        let is_in_doubt = !self.options.quoting && dialect.escape.is_none() && self.width > 1;
+        let is_in_doubt = !self.options.quoting && self.width > 1 && self.rows.text().taken().contains('"');
         if is_in_doubt && self.rows.outer_lines().is_some_and(|lines| lines.iter().all(is_row)) {
             let advice = "pass --no-quoting if quotes are ordinary text, or --quoting if they enclose one cell";
             return Err(InputError::at(self.rows.line, format!("a quote joins lines that each look like a whole row; {advice}")));
@@ -122,10 +122,11 @@ impl<'a> TableReader<'a> {
             return Ok(Err((0, "the row repeats the header; remove it".into())));
         }
 
-        let has_most_names = !key_column.is_unnamed && self.columns.iter().filter(is_in_row).count() > (cells.len() / 2).max(1);
+        let names_allowed = if self.options.header_line.is_some() { cells.len() - 1 } else { cells.len() / 2 };
+        let has_most_names = !key_column.is_unnamed && self.columns.iter().filter(is_in_row).count() > names_allowed.max(1);
         let is_detected = self.options.header_line.is_none() && self.options.columns.is_empty();
         let has_name_as_key =
-            cells.get(self.key_columns[0]).is_some_and(|cell| cell.trim() == key_column.name) && !has_number(cells);
+            !key_column.is_unnamed && cells.get(self.key_columns[0]).is_some_and(|cell| key_column.is_named_by(cell));
         match self.header_line {
             Some(header_line) if has_most_names || (is_detected && has_name_as_key) => {
                 Err(second_header(self.rows.line, header_line))
@@ -157,7 +158,12 @@ impl<'a> TableReader<'a> {
         let mut texts = Vec::with_capacity(cells.len());
         let mut json = String::with_capacity(source.len() + self.columns.iter().map(|column| column.name.len() + 6).sum::<usize>());
         for (index, (column, cell)) in self.columns.iter().zip(cells).enumerate() {
-            let written = if self.is_padded && !cell.is_quoted { column.unpad(&cell.text) } else { &cell.text };
+            let written = match &*cell.text {
+                text if !self.is_padded || cell.is_quoted => text,
+                text if self.options.columns.is_empty() => text.trim(),
+                // Without a header, further spaces may be indentation.
+                text => text.strip_prefix(' ').unwrap_or(text).trim_end(),
+            };
             // Quotes that match without an escape show that a backslash before them is text.
             let text = if has_backslash && (!cell.is_quoted || dialect.escape.is_some()) {
                 escapes::interpret(written, column.is_parsed, self.options.backslashes, dialect)
@@ -207,24 +213,20 @@ fn header_columns(rows: &Rows<'_>) -> Result<(Vec<Column>, bool), String> {
 
 /// The columns of `--columns`, which are padded if exactly one space follows every delimiter in the sample.
 fn given_columns(names: &[String], sample: &[Vec<String>]) -> Result<(Vec<Column>, bool), String> {
-    let mut indents = sample.iter().flat_map(|cells| &cells[1..]).map(|cell| indent_of(cell)).peekable();
-    let is_padded = indents.peek().is_some() && indents.all(|indent| indent == 1);
-    let mut columns = columns::from_names(names)?;
-    for (index, column) in columns.iter_mut().enumerate() {
-        column.indent = usize::from(index > 0);
-    }
-    Ok((columns, is_padded))
+    let mut cells = sample.iter().flat_map(|cells| &cells[1..]).filter(|cell| !cell.is_empty()).peekable();
+    let is_padded = cells.peek().is_some() && cells.all(|cell| cell.starts_with(' ') && !cell.starts_with("  "));
+    Ok((columns::from_names(names)?, is_padded))
 }
 
 /// The number of cells that most sampled rows have, if it differs from that of the columns only by stray delimiters.
-fn row_width(columns: &[Column], sample: &[Vec<String>]) -> usize {
+fn row_width(columns: &[Column], sample: &[Vec<String>], is_padded: bool) -> usize {
     let named = columns.iter().rposition(|column| !column.is_unnamed).map_or(0, |last| last + 1);
     let count = |width: usize| sample.iter().filter(|cells| cells.len() == width).count();
     let widths = sample.iter().map(Vec::len).filter(|width| *width >= named);
     let usual = widths.max_by_key(|width| (count(*width), Reverse(*width))).unwrap_or(columns.len());
 
     // A cell that starts with a space may be the second half of one such as `Lee, Bo`.
-    let has_split_cell = sample.iter().flatten().any(|cell| cell.starts_with(' '));
+    let has_split_cell = !is_padded && sample.iter().flatten().any(|cell| cell.starts_with(' '));
     let is_in_every_row = sample.len() > 1 && count(usual) == sample.len() && !has_split_cell;
     if is_in_every_row { usual } else { usual.min(columns.len()) }
 }
