@@ -46,7 +46,7 @@ pub struct Args {
     /// Print only the newest of conflicting values
     #[arg(long)]
     lww: bool,
-    /// Report only changes, and list no keys [default: only for --key with --exec, and without --state or --once]
+    /// Report only changes, and list no keys
     #[arg(long)]
     from_now: bool,
     /// Print each key's partition, and list only the partitions of a line {"reset_partitions":[…]} again
@@ -75,11 +75,11 @@ enum Progress {
 
 /// Follows the feed until a permanent failure, or with `--once` until it has caught up.
 pub async fn run(args: Args, global: &GlobalArgs) -> Result<(), Exit> {
-    // A command for one key reacts to its changes, unless it keeps a copy or runs once.
-    let only_reacts = args.key.is_some() && args.exec.is_some() && args.state.is_none() && !args.once;
+    // A command for one key reacts to its changes, unless it keeps a copy or runs once. The key is still read, for its expiry.
+    let mut withholds_copy = args.key.is_some() && args.exec.is_some() && args.state.is_none() && !args.once;
     let mut follower = Follower::new(subject_of(&args)?);
     follower.request.last_writer_wins = args.lww;
-    follower.request.from_now = args.from_now || only_reacts;
+    follower.request.from_now = args.from_now;
     follower.request.takes_partial_resets = args.partial_resets;
     let mut state = args.state.as_deref().map(|path| StateFile::open(path, &mut follower)).transpose()?;
     let mut has_followed = state.as_ref().is_some_and(StateFile::is_resumed);
@@ -122,6 +122,7 @@ pub async fn run(args: Args, global: &GlobalArgs) -> Result<(), Exit> {
         }
 
         match &mut command {
+            Some(_) if withholds_copy => withholds_copy = !has_caught_up && page.events.is_empty(),
             Some(command) => command.on_page(&page, lines, has_caught_up, state.as_mut()).await?,
             None => output::print_escaping_json(lines.as_bytes())?,
         }

@@ -140,6 +140,16 @@ async fn the_command_of_a_key_runs_once_for_each_change_and_never_for_an_empty_c
 }
 
 #[tokio::test]
+async fn the_command_of_a_key_runs_when_its_first_value_expires() {
+    let (cluster, db) = start("changes-exec-expiry", 1).await;
+    db.put("lease", "0").ttl(std::time::Duration::from_secs(4)).await.unwrap();
+    let arguments = ["watch", "--peer", &cluster.peers[0].address, "--key", "lease", "--exec", "cat"];
+    let watch = Process::start(cluster.folder.path(), "watch", &arguments.map(String::from));
+    until("a run", async || watch.stdout().contains("404").then_some(())).await;
+    assert_eq!(watch.stdout().lines().count(), 1, "{}", watch.stdout());
+}
+
+#[tokio::test]
 async fn no_watch_overtakes_the_command_of_one_that_was_stopped() {
     let (cluster, db) = start("changes-signals", 1).await;
     let path = |name: &str| cluster.folder.path().join(name).display().to_string();

@@ -27,7 +27,8 @@ pub struct Changes {
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub struct ChangePage {
-    /// If true, empty the copy before applying the events. A listing of all keys begins with this page.
+    /// If true, empty the copy before applying the events. A listing of all keys begins with this page, unless the feed is
+    /// [`Changes::starting_now`].
     pub is_reset: bool,
     /// If present, remove the keys that it covers from the copy. Only a feed with [`Changes::partial_resets`] has these.
     pub partial_reset: Option<PartialReset>,
