@@ -120,10 +120,10 @@ async fn a_key_with_dots_is_not_silently_taken_for_a_path() {
     for (command, value) in [("del", ""), ("query", ""), ("why", ""), ("incr", ""), ("patch", " 2")] {
         for path in ["", ".n"] {
             let error = store.stderr(&format!("{command} a@example.org{path}{value}"), 2).await;
-            assert_contains(&error, &[&format!(r"'a@example\.org{path}'")]);
+            assert_contains(&error, &[&format!(r#""a@example\\.org{path}""#)]);
         }
     }
-    assert_contains(&store.pipe("shell", b"del a@example.org", 0).await.stderr, &[r"'a@example\.org'"]);
+    assert_contains(&store.pipe("shell", b"del a@example.org", 0).await.stderr, &[r#""a@example\\.org""#]);
     store.stderr("get a@example", 1).await;
 
     assert_eq!(store.stdout("incr a@example --path org").await, "1");
@@ -131,7 +131,7 @@ async fn a_key_with_dots_is_not_silently_taken_for_a_path() {
         assert_contains(&store.stderr(line, 0).await, &["warning", "path org of key a@example"]);
     }
     for line in ["del a@example.org", "patch a@example.org 5", "incr a@example.org"] {
-        assert_contains(&store.stderr(line, 2).await, &["ambiguous", r"'a@example\.org'", "'a@example' ", "'org'"]);
+        assert_contains(&store.stderr(line, 2).await, &["ambiguous", r#""a@example\\.org""#, "write a@example ", " org; nothing"]);
     }
     assert_eq!(store.stdout("get a@example").await, r#"{"org":1}"#);
     assert_eq!(store.stdout(r"query a@example\.org.n").await, "2");

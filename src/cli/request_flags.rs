@@ -105,10 +105,10 @@ pub(super) fn parse_quorum(text: &str) -> Result<Quorum, String> {
     }
 }
 
-/// Parses a TTL into milliseconds. `5M` is refused, since it would be five months to the parser and five minutes to its writer.
+/// Parses a TTL into milliseconds. The parser would take `5M` for five months, and `1 30m` for 130 minutes.
 pub(super) fn parse_ttl(text: &str) -> Result<u64, String> {
     match humantime::parse_duration(text).map(|duration| u64::try_from(duration.as_millis())) {
-        Ok(Ok(ms @ 1..=TTL_MS_MAX)) if !text.contains('M') => Ok(ms),
+        Ok(Ok(ms @ 1..=TTL_MS_MAX)) if !text.contains(['M', ' ', '\t']) => Ok(ms),
         _ => Err("expected a duration from 1ms to 2920000d, such as 30s or 1h30m (units: ms, s, m, h, d, w)".to_string()),
     }
 }
@@ -144,7 +144,7 @@ mod tests {
         assert_eq!(parse_ttl("12h"), Ok(43_200_000));
         assert_eq!(parse_ttl("2920000d"), Ok(TTL_MS_MAX));
         assert_eq!(["1h30m", "2w", "1.5s"].map(parse_ttl), [Ok(5_400_000), Ok(1_209_600_000), Ok(1_500)]);
-        for invalid in ["", "0", "30", "0s", "s", "-1s", "5M", "1h30", "10us", "2920001d", "99999999999999999999d"] {
+        for invalid in ["", "0", "30", "0s", "s", "-1s", "5M", "1 30m", "1h30", "10us", "2920001d", "99999999999999999999d"] {
             assert!(parse_ttl(invalid).is_err(), "{invalid}");
         }
     }

@@ -12,7 +12,7 @@ use crate::ring::MemberId;
 use crate::vclock::Kind;
 use crate::wire::escaped;
 use comfy_table::Table;
-use std::time::{Duration, UNIX_EPOCH};
+use std::time::Duration;
 
 /// The flags of `henge why`.
 #[derive(clap::Args, Clone, Debug)]
@@ -232,7 +232,7 @@ pub(super) fn time_text(ms: u64) -> String {
     if ms >= YEAR_10000_MS {
         return "a time after the year 9999".to_string();
     }
-    let time = humantime::format_rfc3339_millis(UNIX_EPOCH + Duration::from_millis(ms));
+    let time = humantime::format_rfc3339_millis(std::time::UNIX_EPOCH + Duration::from_millis(ms));
     time.to_string().replace('T', " ").replace('Z', " UTC")
 }
 

@@ -117,7 +117,9 @@ async fn half_of_the_connections_may_wait_until_they_leave_or_a_change_or_a_shut
     }
 
     for stops in [false, true] {
-        catch_up(&http, "/changes", &mut request).await;
+        if stops {
+            catch_up(&http, "/changes", &mut request).await;
+        }
         let mut waiting = JoinSet::new();
         for _ in 0..=WAITING_MAX {
             let (http, request) = (http.clone(), request.clone());

@@ -35,7 +35,7 @@ async fn a_null_member_is_absent_unless_it_can_only_be_the_value() {
         (filled(json!({"key": "k", "path": "n", "increment": 1}), OPERATION), r#"{"n":3}"#),
         (filled(json!({"key": "k", "if_match": "*"}), OPERATION), r#"{"n":3}"#),
         (filled(json!({"key": "k", "expire": 600}), OPERATION), r#"{"n":3}"#),
-        (json!({"key": "k", "if_match": "*", "merge": null}), r#"{"n":3}"#),
+        (json!({"key": "k", "path": "n", "increment": 0, "merge": null}), r#"{"n":3}"#),
         (json!({"key": "k", "path": "n", "if_match": "*", "json": null}), r#"{"n":null}"#),
         (filled(json!({"key": "k"}), OPERATION), "null"),
         (filled(json!({"key": "k", "text": "c"}), OPERATION), "c"),
@@ -44,6 +44,7 @@ async fn a_null_member_is_absent_unless_it_can_only_be_the_value() {
         assert_eq!(value_of("k").await, expected, "{operation}");
     }
 
+    http.send_json("POST", "/transact", r#"{"operations": [{"key": "k", "merge": null}]}"#).await.assert_status(400, "bad-body");
     post(http, "/transact", json!({"operations": [filled(json!({"key": "k", "delete": true}), OPERATION)]})).await;
     post(http, "/batch/delete", json!({"entries": [{"key": "text", "context": null}]})).await;
     assert_eq!([http.get("/kv/k").await.status, http.get("/kv/text").await.status], [404, 404]);

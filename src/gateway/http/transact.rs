@@ -45,6 +45,7 @@ struct Operation {
     text: Option<String>,
     base64: Option<String>,
     content_type: Option<String>,
+    #[serde(default, deserialize_with = "present")]
     merge: Option<Box<RawValue>>,
     increment: Option<i64>,
     delete: Option<bool>,
@@ -111,16 +112,22 @@ impl Operation {
     /// for other members too, and the operation has a use without a value: it only tests, or sets the key's expiry.
     fn parse(object: &[u8]) -> Result<Operation, Problem> {
         let mut operation: Operation = parse_object(object)?;
-        if operation.json.as_deref().is_some_and(is_null) {
-            let members: BTreeMap<String, &RawValue> = parse_object(object)?;
-            let has_other_nulls = members.values().filter(|value| is_null(value)).count() > 1;
-            let has_other_change = operation.merge.is_some() || operation.increment.is_some() || operation.delete == Some(true);
-            let has_condition = operation.if_match.is_some() || operation.if_absent == Some(true);
-            let needs_no_value = (has_condition || operation.expire.is_some()) && operation.ttl.is_none();
-            if has_other_change || (has_other_nulls && needs_no_value) {
-                operation.json = None;
-            }
+        let has_null_merge = operation.merge.take_if(|patch| is_null(patch)).is_some();
+        if !has_null_merge && !operation.json.as_deref().is_some_and(is_null) {
+            return Ok(operation);
         }
+
+        let members: BTreeMap<String, &RawValue> = parse_object(object)?;
+        let has_other_nulls = members.values().filter(|value| is_null(value)).count() > 1;
+        let has_other_change = operation.merge.is_some() || operation.increment.is_some() || operation.delete == Some(true);
+        let has_value = operation.json.is_some() || operation.text.is_some() || operation.base64.is_some();
+        if !has_other_nulls && !has_other_change && !has_value {
+            return Err(bad_body(r#"merge is null; leave it out, or write the value null with "json": null"#));
+        }
+
+        let has_condition = operation.if_match.is_some() || operation.if_absent == Some(true);
+        let needs_no_value = (has_condition || operation.expire.is_some()) && operation.ttl.is_none();
+        operation.json.take_if(|json| is_null(json) && (has_other_change || (has_other_nulls && needs_no_value)));
         Ok(operation)
     }
 
