@@ -7,6 +7,8 @@ use henge::message::MemberId;
 use std::collections::BTreeSet;
 
 pub(super) const MAJORITY: usize = 2;
+/// With this tail, an answer of two changes names only the first, and has a bookmark.
+const SHORT_TAIL_BYTES: usize = 100;
 
 pub(super) struct Cluster {
     pub rng: SimRng,
@@ -41,8 +43,7 @@ impl Cluster {
         let keys = Vec::from_iter(["a", "b", "c", "d", "e"].map(Bytes::from).into_iter().take(rng.between(1, 5) as usize));
         let partitions = *rng.pick(&[1, 1, 2, 3]);
         let is_gentle = rng.chance(0.3);
-        // With the shorter tail, an answer of two changes has a bookmark.
-        let tail_bytes_max = if !is_gentle && rng.chance(0.5) { 100 } else { 1 << 20 };
+        let tail_bytes_max = if !is_gentle && rng.chance(0.5) { SHORT_TAIL_BYTES } else { 1 << 20 };
         let mut cluster = Cluster {
             keys,
             partitions,
@@ -64,6 +65,12 @@ impl Cluster {
             cluster.repair_all();
         }
         cluster
+    }
+
+    /// The pages that a consumer may need to pass all bookmarks: one to compare and one to deliver, for each change of a replica.
+    pub fn bookmark_pages_max(&self) -> usize {
+        let changes = self.replicas.iter().map(|replica| replica.changes).max().unwrap_or(0);
+        if self.tail_bytes_max == SHORT_TAIL_BYTES { 2 * changes } else { 0 }
     }
 
     /// Takes any number of steps.

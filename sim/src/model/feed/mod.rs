@@ -21,7 +21,7 @@ use replica::{Dots, hashes_of, partition_of};
 
 const RUNS_PER_SEED: u64 = 1_500;
 const CRASH_CHANCE: f64 = 0.15;
-/// The pages within which a copy must be right once the replicas agree.
+/// The pages within which a copy must be right once the replicas agree, apart from those for bookmarks.
 const SETTLING_PAGES_MAX: usize = 40;
 
 /// Runs the model many times.
@@ -85,7 +85,7 @@ impl Run<'_> {
 
     fn catch_up(&mut self) -> Result<(), String> {
         let rest_ms = self.cluster.time_ms;
-        for _ in 0..SETTLING_PAGES_MAX {
+        for _ in 0..SETTLING_PAGES_MAX + self.cluster.bookmark_pages_max() {
             if self.poll(0.0)? > Some(rest_ms) {
                 return Ok(());
             }

@@ -22,6 +22,8 @@ pub(super) struct Replica {
     pub member: MemberId,
     pub is_reachable: bool,
     pub entries: BTreeMap<Bytes, Entry>,
+    /// How often a key's hash has changed.
+    pub changes: usize,
     tries: Vec<Trie>,
     logs: ChangeLogs,
     restarts: u32,
@@ -57,6 +59,7 @@ impl Replica {
             member,
             is_reachable: true,
             entries: BTreeMap::new(),
+            changes: 0,
             tries,
             logs: ChangeLogs::default(),
             restarts: 0,
@@ -85,7 +88,9 @@ impl Replica {
         let trie = &mut self.tries[usize::from(partition.0)];
         let slot = Slot { hash, segment: 0, offset: 0, count: 0, author: 0, class: 0, flags: 0 };
         let old = if hash == 0 { trie.remove(key) } else { trie.insert(key, slot) };
-        self.logs.record(partition, key, old.map_or(0, |old| old.hash), hash);
+        let old_hash = old.map_or(0, |old| old.hash);
+        self.changes += usize::from(old_hash != hash);
+        self.logs.record(partition, key, old_hash, hash);
     }
 
     pub fn lose_logs(&mut self) {
