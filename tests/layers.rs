@@ -304,6 +304,7 @@ fn commands_judge_no_expiry_by_the_clock_of_their_machine() {
         ("src/cli/tls/authority.rs", "certificates precede their cluster"),
         ("src/cli/token.rs", "the date of a token that never expires"),
         ("src/cli/top/render.rs", "the age of a slow command"),
+        ("src/cli/why.rs", "it prints the time of a version"),
         ("src/client/changes.rs", "a guess at which keys to refresh"),
         ("src/client/changes.rs", "its offset from the peers' clock, which corrects that guess"),
     ];

@@ -58,6 +58,8 @@ pub(crate) const BUFFER_WAIT_MS_MAX: u64 = 2 * DRAIN_DEADLINE_MS;
 /// A client that pauses for this long in a request, or in a Redis reply above the budget, is disconnected if others wait for its
 /// memory (milliseconds). Above a retransmission or a pause for garbage collection, and below the timeouts of those that wait.
 pub(crate) const STALL_MS: u64 = 2_000;
+/// A client that has been sending a request for this long is disconnected like one that pauses (milliseconds).
+pub(crate) const SLOW_SENDER_MS: u64 = 5_000;
 /// File descriptors reserved for the WAL and the process itself, out of the system limit.
 pub const FILE_DESCRIPTORS_RESERVED: u64 = 256;
 /// In-flight requests per client connection above which reading pauses. Fits deep pipelines.

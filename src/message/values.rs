@@ -3,7 +3,7 @@
 //! A request or a [`Reply`] takes four cache lines. With thousands in flight, moving them costs more than serving them.
 
 use super::{Failure, Found, OperationId, Reply, Value};
-use crate::limits::{LARGE_READ_COST_MIN, REPLY_BYTES_PER_COST};
+use crate::limits::{REPLY_BYTES_PER_COST, RESERVED_READ_COST_MIN};
 use crate::ring::PartitionId;
 use crate::vclock::MemberReport;
 use bytes::Bytes;
@@ -73,9 +73,9 @@ impl From<Failure> for BriefReply {
 }
 
 impl Found {
-    /// The cost of reading this, much as its owner would have given it. `None` unless that is a large read.
-    pub(crate) fn large_read_cost(&self) -> Option<u32> {
-        if_large(self.read_cost())
+    /// The cost of reading this, much as its owner would have given it. `None` if that is too little to reserve.
+    pub(crate) fn reserved_cost(&self) -> Option<u32> {
+        if_reserved(self.read_cost())
     }
 
     fn read_cost(&self) -> usize {
@@ -90,30 +90,30 @@ impl Found {
 }
 
 impl Reply {
-    /// See [`Found::large_read_cost`].
-    pub(crate) fn large_read_cost(&self) -> Option<u32> {
+    /// See [`Found::reserved_cost`].
+    pub(crate) fn reserved_cost(&self) -> Option<u32> {
         match self {
-            Reply::Found(found) => found.large_read_cost(),
+            Reply::Found(found) => found.reserved_cost(),
             Reply::Members(found) => {
                 let ranked = if let MemberReport::Ranks(ranked) = &found.report { &ranked.members[..] } else { &[] };
                 let ranked_bytes: usize = ranked.iter().map(|member| size_of_val(member) + member.name.len()).sum();
-                if_large(found.sample.read_cost() + ranked_bytes / REPLY_BYTES_PER_COST)
+                if_reserved(found.sample.read_cost() + ranked_bytes / REPLY_BYTES_PER_COST)
             }
             _ => None,
         }
     }
 }
 
-fn if_large(cost: usize) -> Option<u32> {
-    (cost >= LARGE_READ_COST_MIN).then(|| u32::try_from(cost).unwrap_or(u32::MAX))
+fn if_reserved(cost: usize) -> Option<u32> {
+    (cost >= RESERVED_READ_COST_MIN).then(|| u32::try_from(cost).unwrap_or(u32::MAX))
 }
 
 impl BriefReply {
-    /// See [`Found::large_read_cost`].
-    pub(crate) fn large_read_cost(&self) -> Option<u32> {
+    /// See [`Found::reserved_cost`].
+    pub(crate) fn reserved_cost(&self) -> Option<u32> {
         match self {
-            BriefReply::Bytes(bytes) => if_large(bytes.len() / REPLY_BYTES_PER_COST),
-            BriefReply::Other(reply) => reply.large_read_cost(),
+            BriefReply::Bytes(bytes) => if_reserved(bytes.len() / REPLY_BYTES_PER_COST),
+            BriefReply::Other(reply) => reply.reserved_cost(),
             _ => None,
         }
     }

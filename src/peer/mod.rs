@@ -443,6 +443,16 @@ impl Peer {
         self.replica.store_mut().set_measured_memory(bytes);
     }
 
+    /// While true, a call for several values leaves out all but the small ones, since its client may have no room for them.
+    pub(crate) fn set_crowded_replies(&mut self, is_crowded: bool) {
+        self.env.outgoing.groups.is_crowded = is_crowded;
+    }
+
+    /// While true, this peer coordinates no writes, since the queue of a link is full.
+    pub(crate) fn set_full_link(&mut self, has_full_link: bool) {
+        self.env.cluster.has_full_link = has_full_link;
+    }
+
     /// Begins a clean shutdown, which ends the WAL with a marker for this generation. Only disk completions are handled from now
     /// on.
     pub fn stop(&mut self) {

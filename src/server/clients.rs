@@ -134,14 +134,19 @@ async fn serve_requests(driver: &SharedDriver, reader: &mut FrameReader, connect
         match submit_frames(driver, reader, client, std::mem::take(&mut has_waited)) {
             NextAction::Read => {
                 yield_to_eviction(driver).await;
-                let has_yielded = yield_to_links(driver).await;
-                if !reader.read(connection).await || ((has_yielded || reader.has_waited()) && has_left(client.watch)) {
+                if !reader.read(connection).await || (reader.has_waited() && has_left(client.watch)) {
                     break;
                 }
             }
-            NextAction::WaitForRoom { id, call, class, bytes } => {
+            NextAction::WaitForRoom { id, call, reply } => {
+                if call.is_write() {
+                    yield_to_links(driver).await;
+                }
                 let ledger = driver.borrow().ledger.clone();
-                let taken = ledger.take(class, bytes).await;
+                let taken = match reply {
+                    Some((class, bytes)) => ledger.take(class, bytes).await.map(Some),
+                    None => Ok(None),
+                };
                 if has_left(client.watch) {
                     break;
                 }
@@ -149,7 +154,7 @@ async fn serve_requests(driver: &SharedDriver, reader: &mut FrameReader, connect
                 let mut driver = driver.borrow_mut();
                 match taken {
                     Ok(charge) => {
-                        driver.keep_charge(client.id, id, charge);
+                        charge.into_iter().for_each(|charge| driver.keep_charge(client.id, id, charge));
                         driver.on_client_call(client.id, client.watch, id, *call);
                     }
                     Err(error) => driver.answer(client.id, id, call.fail(error.into())),
@@ -178,6 +183,7 @@ async fn serve_requests(driver: &SharedDriver, reader: &mut FrameReader, connect
                 });
             }
             NextAction::CheckImport { id, frame_bytes, append } => {
+                yield_to_links(driver).await;
                 let peer = driver.borrow().frontends.client(NATIVE);
                 let others = driver.borrow().linked_serial_members().map(|member| member.address.clone()).collect();
                 driver.borrow_mut().begin_request(client.id);
@@ -217,8 +223,8 @@ enum NextAction {
     Wait,
     /// Pause because the peer is overloaded. Rejecting immediately would only add load through retries.
     Backoff,
-    /// Submit the call with this ID once the ledger has room for its reply.
-    WaitForRoom { id: u64, call: Box<Call>, class: Class, bytes: usize },
+    /// Submit the call with this ID once the links have room for a write, and the ledger for the bytes of its reply.
+    WaitForRoom { id: u64, call: Box<Call>, reply: Option<(Class, usize)> },
     /// Hand the connection to the stream with this request ID.
     Stream(Box<LocalClient>, u64, Transfer),
     /// Answer the request with this ID, which may wait for other members.
@@ -271,8 +277,9 @@ fn submit_request(driver: &mut Driver, frame: &Frame, client: Client<'_>) -> Opt
     let submit = |driver: &mut Driver, call| {
         driver.count_call(client, &call, frame.bytes().len());
         driver.charge_request(client, frame.id(), &call, frame.bytes().len());
-        if let Err((class, bytes)) = driver.reserve_reply(client, frame.id(), &call) {
-            return Some(NextAction::WaitForRoom { id: frame.id(), call: Box::new(call), class, bytes });
+        let reply = driver.reserve_reply(client, frame.id(), &call).err();
+        if reply.is_some() || (driver.has_congested_link && call.is_write()) {
+            return Some(NextAction::WaitForRoom { id: frame.id(), call: Box::new(call), reply });
         }
         driver.on_client_call(client, watch, frame.id(), call);
         None

@@ -147,11 +147,6 @@ async fn serve_port(driver: SharedDriver, index: u8, calls: Calls) {
         if !batch.calls.is_empty() {
             yield_to_log(&driver, &mut backlog_since).await;
         }
-        let is_congested = driver.borrow().has_congested_link;
-        if is_congested && batch.calls.iter().any(|call| call.work.is_write()) {
-            port.on_lack_of_memory();
-            yield_to_links(&driver).await;
-        }
 
         let mut requests = 0;
         for call in batch.calls.drain(..) {
@@ -190,18 +185,13 @@ pub(super) async fn yield_to_eviction(driver: &SharedDriver) {
     }
 }
 
-/// Backpressure: clients that write faster than a link carries their writes wait, instead of overflowing it. True if it has waited.
-pub(super) async fn yield_to_links(driver: &SharedDriver) -> bool {
+/// Backpressure: clients that write faster than a link carries their writes wait, instead of overflowing it.
+pub(super) async fn yield_to_links(driver: &SharedDriver) {
     const PAUSE: Duration = Duration::from_millis(2);
 
-    let is_congested = || driver.borrow().has_congested_link;
-    let waits = is_congested();
-    while is_congested() {
+    while driver.borrow().has_congested_link {
         Box::pin(tokio::time::sleep(PAUSE)).await;
-        // A link that has stopped causes no flush by itself.
-        driver.borrow().signals.request_flush();
     }
-    waits
 }
 
 /// Backpressure: clients that write faster than the disk wait, instead of being refused. `since` is when the backlog became high.
@@ -255,18 +245,24 @@ fn admit(driver: &mut Driver, port: u8, Admitted { id, frontend, work }: Admitte
 /// Takes the memory of a read or a scan, until its caller has the response. The error is the work that must wait for its turn.
 #[inline]
 fn reserve(driver: &mut Driver, port: Recipient, id: u64, call: Box<Call>) -> Result<Box<Call>, Work> {
-    let (bytes, into_work): (usize, fn(Box<Call>, u32) -> Work) = match &*call {
-        Call::Request(Request::Scan { list, .. }) => (scan_working_bytes(list.limit as usize), Work::Listing),
+    let is_scan = matches!(*call, Call::Request(Request::Scan { .. }));
+    let bytes = match &*call {
+        Call::Request(Request::Scan { list, .. }) => scan_working_bytes(list.limit as usize),
         _ => match read_cost(driver, &call) {
             None => return Ok(call),
-            Some(cost) if cost as usize >= LARGE_READ_COST_MIN => return Err(Work::LargeRead(call, cost)),
-            Some(cost) => (REPLY_BYTES_PER_COST * cost as usize, Work::LargeRead),
+            // The gate of a Redis connection then decides, since its replies may wait there for long.
+            Some(cost) if cost as usize >= LARGE_READ_COST_MIN || driver.ledger.is_crowded(Class::Redis) => {
+                return Err(Work::LargeRead(call, cost));
+            }
+            Some(cost) => REPLY_BYTES_PER_COST * cost as usize,
         },
     };
 
+    let cost = (bytes / REPLY_BYTES_PER_COST) as u32;
     match driver.ledger.try_take(Class::Reads, bytes) {
         Some(charge) => driver.frontends.completions.push_charge(port, id, charge),
-        None => return Err(into_work(call, (bytes / REPLY_BYTES_PER_COST) as u32)),
+        None if is_scan => return Err(Work::Listing(call, cost)),
+        None => return Err(Work::LargeRead(call, cost)),
     }
     Ok(call)
 }

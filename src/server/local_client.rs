@@ -264,6 +264,14 @@ impl LocalClient {
         self.open.load(Ordering::Relaxed)
     }
 
+    /// The most that a connection should read at once. Its buffer keeps that size, so all of them share a part of the memory.
+    pub(crate) fn read_bytes_max(&self) -> usize {
+        const READ_BUFFER_SHARE: usize = 32;
+
+        let share = self.ledger().memory_bytes() / READ_BUFFER_SHARE / self.connections().max(1);
+        share.clamp(super::READ_BYTES_MIN, crate::limits::SOCKET_READ_BYTES_MAX)
+    }
+
     /// Sends a request to the local peer and waits for the response, which arrives within the request's timeout. Errors are
     /// returned as `Reply::Failed`. Dropping the future does not cancel a submitted request.
     pub async fn call(&self, request: Request) -> Reply {

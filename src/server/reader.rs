@@ -102,7 +102,7 @@ impl FrameReader {
             let since = *self.partial_since.get_or_insert_with(Instant::now);
             let deadline = since + Duration::from_millis(limits::FRAME_DEADLINE_MS);
             timeout_at(deadline, self.read_rest(connection)).await.ok().flatten().unwrap_or_else(|| {
-                tracing::warn!(address = %connection.address, "closed a connection: timed out reading a frame");
+                tracing::warn!(address = %connection.address, "closed a connection: timed out reading a frame, or waiting for its memory");
                 false
             })
         };
@@ -142,8 +142,9 @@ impl FrameReader {
         if self.charge.is_none() {
             self.has_waited = true;
             self.charge = Some(ledger.take(class, bytes).await.ok()?);
+            self.partial_since = Some(Instant::now());
         }
-        ledger.unless_stalled(self.read_some(connection)).await
+        ledger.unless_stalled(class, self.partial_since?, self.read_some(connection)).await
     }
 
     async fn read_some(&mut self, connection: &Connection) -> bool {

@@ -36,10 +36,6 @@ impl<Id: PartialEq> BatchRequesters<Id> {
         self.0.pop_front_if(|(id, _)| *id == call).map(|(_, requester)| requester)
     }
 
-    pub(super) fn iter(&self) -> impl Iterator<Item = &SharedRequester> {
-        self.0.iter().map(|(_, requester)| requester)
-    }
-
     pub(super) fn clear(&mut self) {
         self.0.clear();
     }

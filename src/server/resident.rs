@@ -40,6 +40,11 @@ impl ResidentGauge {
         ResidentGauge { memory_bytes, collect, resident: 0.into(), cached: 0.into(), cache_claim: Mutex::new(None) }
     }
 
+    /// The latest sample.
+    pub fn resident(&self) -> usize {
+        self.resident.load(Relaxed)
+    }
+
     pub fn set_cached(&self, bytes: usize) {
         self.cached.store(bytes, Relaxed);
     }
@@ -66,7 +71,7 @@ impl ResidentGauge {
 
 impl MemoryGauge for ResidentGauge {
     fn headroom(&self) -> usize {
-        self.memory_bytes.saturating_sub(self.resident.load(Relaxed))
+        self.memory_bytes.saturating_sub(self.resident())
     }
 
     fn measure(&self) {

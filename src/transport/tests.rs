@@ -22,8 +22,7 @@ fn server_tls() -> ServerTls {
             std::fs::write(dir.join(name), pem).unwrap();
             dir.join(name)
         });
-    let tls = ServerTls::load(TlsFiles { ca, certificate, key }, "127.0.0.1:1", false).unwrap();
-    tls
+    ServerTls::load(TlsFiles { ca, certificate, key }, "127.0.0.1:1", false).unwrap()
 }
 
 async fn pair(tls: &ServerTls) -> (Socket, Socket) {

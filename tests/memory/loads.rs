@@ -2,11 +2,13 @@
 
 use super::{assert_buffers_return, assert_links_kept, form};
 use crate::harness::http::{Request, Response, begin};
-use crate::harness::{Cluster, Frontend, bytes, put, sized, until};
+use crate::harness::relay::Relays;
+use crate::harness::{Cluster, Frontend, bytes, machine, put, sized, until};
 use crate::negotiation::{client, frame};
 use crate::resp_client::{Redis, encoded};
 use futures_util::future::{join_all, try_join_all};
 use henge::unstable::limits::MEMORY_BYTES_MIN;
+use henge::unstable::ring::partition_of;
 use henge::unstable::wire;
 use serde_json::json;
 use std::io::Write;
@@ -85,6 +87,33 @@ async fn writers_of_large_values_wait_instead_of_overflowing_a_link() {
 }
 
 #[tokio::test]
+async fn forwarded_writes_do_not_fill_the_memory_behind_a_slow_link() {
+    machine::reserve_a_core();
+    let mut cluster =
+        Cluster::new("memory-slow-link", 4).serving(&[Frontend::Http]).flags(&["--memory", "128MiB", "--sync", "never"]);
+    let relays = Relays::form(&mut cluster).await;
+    let ring = cluster.client().await.ring_table().await.unwrap();
+    let owners = &ring.owners[usize::from(partition_of(b"t", ring.owners.len() as u16).0)];
+    let peer_of =
+        |member: &u16| relays.addresses().iter().position(|address| *address == ring.members[usize::from(*member)].address);
+    let owners = Vec::from_iter(owners.iter().filter_map(peer_of));
+    let http = cluster.peers[(0..4).find(|peer| !owners.contains(peer)).unwrap()].http();
+    relays.slow_down(owners[2]);
+
+    let value = "x".repeat(1_000_000);
+    let write = async |client| {
+        let mut statuses = Vec::new();
+        for number in 0..50 {
+            statuses.push(http.put(&format!("/kv/%7Bt%7D{client}-{number}"), &value).await.status);
+        }
+        statuses
+    };
+    let statuses = join_all((0..4).map(write)).await.concat();
+    assert!(statuses.contains(&201), "{statuses:?}");
+    cluster.peers.iter().for_each(|peer| peer.assert_peak_memory_below(MEMORY_BYTES_MIN));
+}
+
+#[tokio::test]
 async fn a_client_that_pauses_in_a_large_request_gives_way_to_one_that_waits() {
     let cluster = form("memory-paused", 1).await;
     let peer = &cluster.peers[0];
@@ -118,7 +147,7 @@ async fn a_client_that_pauses_in_a_large_request_gives_way_to_one_that_waits() {
     peer.until_idle().await;
     is_charged("requests").await;
 
-    let entries = vec![json!({"key": "batched", "text": value}); 8];
+    let entries = Vec::from_iter((0..8).map(|key| json!({"key": key.to_string(), "text": value})));
     peer.http().send_json("POST", "/batch/put", &json!({"entries": entries}).to_string()).await.ok();
     for (mut socket, mut raw) in senders {
         Response::read(&mut socket).unwrap().assert_status(408, "slow-body");

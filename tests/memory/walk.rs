@@ -1,5 +1,5 @@
 //! Many clients send each request of each frontend, for long keys and large and mixed values, and then stop reading. The peers stay
-//! within the least `--memory`, and keep their links.
+//! within the least `--memory`, and keep their links. There are five, so that some requests are forwarded.
 //!
 //! The requests come from the table of the security tests, which lacks none, and from the Redis ports' own tables of commands.
 //! [`heavy_loads`] adds larger forms of those that can grow.
@@ -213,7 +213,7 @@ async fn run(cluster: &Cluster, name: &str, loads: &[Load], clients: usize) {
 
 #[tokio::test]
 async fn every_request_of_clients_that_stop_reading_stays_within_the_memory_at_scale() {
-    let mut cluster = form("memory-walk", 3).await;
+    let mut cluster = form("memory-walk", 5).await;
     let s3 = S3::clients(&cluster).await.swap_remove(0);
     fill(&mut cluster, &s3).await;
     let heavy = heavy_loads(&cluster, &s3).await;

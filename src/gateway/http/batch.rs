@@ -143,32 +143,35 @@ pub(super) async fn get(Extension(state): Extension<AppState>, request: Request)
     }
 }
 
-/// Returns the body of the response, for which the room grows. If it cannot, all results are dropped, and the error is the size
-/// that the response is likely to have.
+/// Returns the body of the response, for which the room grows. If it cannot, all results are dropped, and the error is the room
+/// that the response is likely to need.
 async fn read_all(state: &AppState, keys: &[Bytes], read: &Read, room: &mut Room<'_>) -> Result<Vec<u8>, usize> {
+    /// The pages of a result stay resident for a while after it has been copied into the body.
+    const RESULT_COPIES: usize = 2;
+
     let reads = (0..keys.len()).map(|index| {
         let read = Read { key: keys[index].clone(), ..read.clone() };
         async move { read.send(state.backend()).await }
     });
 
+    let bytes_max = BATCH_RESPONSE_BYTES_MAX.min(state.ledger().response_bytes_max());
     let mut results = vec![Vec::new(); keys.len()];
     let mut count = 0;
     let mut bytes = 0;
     let mut has_room = true;
     for_each_concurrent(BATCH_IN_FLIGHT_MAX, reads, |index, result| {
-        results[index] = result_text(&keys[index], result, read.last_writer_wins, bytes);
+        results[index] = result_text(&keys[index], result, read.last_writer_wins, bytes, bytes_max);
         count += 1;
         bytes += results[index].len();
-        has_room = room.try_fit(bytes);
+        has_room = room.try_fit(RESULT_COPIES * bytes);
         has_room
     })
     .await;
     if !has_room {
-        let expected = (bytes / count * keys.len()).min(BATCH_RESPONSE_BYTES_MAX).max(bytes);
-        return Err(expected + expected / 8);
+        let expected = (bytes / count * keys.len()).min(bytes_max).max(bytes);
+        return Err(RESULT_COPIES * (expected + expected / 8));
     }
 
-    // Each result is freed once it has been copied.
     let mut text = Vec::with_capacity(bytes + keys.len() + 16);
     text.extend(br#"{"results":["#);
     for result in results {
@@ -181,16 +184,16 @@ async fn read_all(state: &AppState, keys: &[Bytes], read: &Read, room: &mut Room
 }
 
 /// One result as JSON, in a response that has `earlier_bytes` so far.
-fn result_text(key: &[u8], result: Result<Lookup, Failure>, lww: bool, earlier_bytes: usize) -> Vec<u8> {
+fn result_text(key: &[u8], result: Result<Lookup, Failure>, lww: bool, earlier_bytes: usize, bytes_max: usize) -> Vec<u8> {
     // The first value always fits, so that any key can be read in a batch of its own.
-    let fits = |bytes: usize| earlier_bytes == 0 || earlier_bytes + bytes <= BATCH_RESPONSE_BYTES_MAX;
+    let fits = |bytes: usize| earlier_bytes == 0 || earlier_bytes + bytes <= bytes_max;
     json_text(&match result {
         Ok(Lookup::Found(found)) => {
             let text = fits(found.approximate_bytes()).then(|| json_text(&EntryResult::found(key, &found, lww)));
             if let Some(text) = text.filter(|text| fits(text.len())) {
                 return text;
             }
-            let detail = format!("the other values fill the response size limit of {BATCH_RESPONSE_BYTES_MAX} bytes");
+            let detail = format!("the other values fill the response size limit of {bytes_max} bytes");
             EntryResult::failed(key, &Problem::new(Kind::TooLarge, detail).next("request this key in a separate batch"))
         }
         Ok(Lookup::Missing(missing)) => {

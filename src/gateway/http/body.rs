@@ -3,7 +3,7 @@
 use super::checksum::{request_checksum, trailer_checksum};
 use super::problem::{Kind, Problem};
 use super::state::AppState;
-use crate::limits::{FREE_BUFFER_BYTES_MAX, HTTP_BODY_DEADLINE_MS, REQUEST_COPIES};
+use crate::limits::{HTTP_BODY_DEADLINE_MS, REQUEST_COPIES};
 use crate::object::Publication;
 use crate::server::{Charge, Class, NoRoom};
 use axum::body::{Body, HttpBody};
@@ -67,10 +67,15 @@ pub(super) async fn read_start(
         room.wait_for(REQUEST_COPIES * expected_bytes).await.map_err(no_room)?;
     }
 
-    let deadline = Instant::now() + Duration::from_millis(HTTP_BODY_DEADLINE_MS);
+    let began = Instant::now();
+    let deadline = began + Duration::from_millis(HTTP_BODY_DEADLINE_MS);
     let limit = loop {
-        let is_charged = REQUEST_COPIES * expected_bytes.max(first.len() + buffer.len()) > FREE_BUFFER_BYTES_MAX;
-        let next = async { if is_charged { state.ledger().unless_stalled(body.frame()).await } else { Some(body.frame().await) } };
+        let next = async {
+            match room.charged_class() {
+                Some(class) => state.ledger().unless_stalled(class, began, body.frame()).await,
+                None => Some(body.frame().await),
+            }
+        };
         let Ok(Some(frame)) = timeout_at(deadline, next).await else { break Some(too_slow()) };
         let Some(frame) = frame else { break None };
         let frame = frame.map_err(|error| Problem::new(Kind::BadBody, format!("the body is truncated: {error}")).closing())?;
@@ -106,7 +111,8 @@ pub(super) async fn read_start(
 
 fn too_slow() -> Problem {
     let seconds = HTTP_BODY_DEADLINE_MS / 1_000;
-    Problem::new(Kind::SlowBody, format!("the body took over {seconds} s, or paused while others waited for its memory")).closing()
+    Problem::new(Kind::SlowBody, format!("the body took over {seconds} s, or was slow while others waited for its memory"))
+        .closing()
 }
 
 fn no_room(error: NoRoom) -> Problem {

@@ -4,8 +4,8 @@ use super::meter::{Meter, Metered};
 use super::write_timeout::{Timer, WriteTimeout};
 use crate::limits::{DRAIN_DEADLINE_MS, HTTP_HEAD_BYTES_MAX, HTTP_HEAD_DEADLINE_MS};
 use crate::server::{Class, DOWNLOAD_IDLE_TIMEOUT, DownloadWatch, FRONTEND_BYTES, LocalClient, limit_unsent, linger, on_behalf_of};
-use crate::transport::Socket;
 use crate::transport::close_probe::CloseProbe;
+use crate::transport::{Reader, Socket};
 use axum::extract::Request;
 use axum::http::header::{CONNECTION, EXPECT};
 use axum::http::{HeaderValue, Method, Uri};
@@ -17,12 +17,13 @@ use hyper_util::rt::{TokioIo, TokioTimer};
 use std::cell::{Cell, RefCell};
 use std::convert::Infallible;
 use std::future::poll_fn;
+use std::io;
 use std::net::SocketAddr;
 use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
-use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, ReadBuf};
 use tokio::time::{Instant, sleep, timeout};
 
 /// A peer that has stepped back ends its connections at this age, which spares a direct client a handshake for each request.
@@ -117,9 +118,26 @@ pub(crate) async fn serve_client<F: Future<Output = Response>>(
 
     limit_unsent(socket.tcp());
     let probe = Arc::new(socket.writer.close_probe());
-    let socket = Metered { socket: tokio::io::join(socket.reader, socket.writer), meter: meter.clone() };
+    let reader = ShortReads { reader: socket.reader, client };
+    let socket = Metered { socket: tokio::io::join(reader, socket.writer), meter: meter.clone() };
     let connection = serve_connection(socket, handler, client.stopping(), evicted, timeouts);
     on_behalf_of(watch.clone(), meter.clone().scope(CLOSE_PROBE.scope(probe, connection))).await;
+}
+
+/// Limits the size of each read. hyper's buffer grows with those, and never shrinks while the connection is idle.
+struct ShortReads<'a> {
+    reader: Reader,
+    client: &'a LocalClient,
+}
+
+impl AsyncRead for ShortReads<'_> {
+    fn poll_read(mut self: Pin<&mut Self>, context: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+        let bytes_max = self.client.read_bytes_max();
+        if buffer.remaining() <= bytes_max {
+            return Pin::new(&mut self.reader).poll_read(context, buffer);
+        }
+        pin!((&mut self.reader).take(bytes_max as u64)).poll_read(context, buffer)
+    }
 }
 
 /// Serves a connection until it closes, or until `stopping` completes and the in-flight request has finished.
@@ -212,7 +230,7 @@ mod tests {
     use super::*;
     use axum::body::Body;
     use std::future::pending;
-    use tokio::io::{AsyncReadExt, DuplexStream, duplex};
+    use tokio::io::{DuplexStream, duplex};
     use tokio::sync::Notify;
 
     const QUICK: Timeouts = Timeouts { head: Duration::from_millis(50), drain: Duration::from_millis(50) };

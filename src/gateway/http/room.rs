@@ -80,6 +80,10 @@ impl<'a> Room<'a> {
         Bytes::from_owner(ChargedBytes { bytes, _charge: charge })
     }
 
+    pub(crate) fn charged_class(&self) -> Option<Class> {
+        self.charge.as_ref().map(Charge::class)
+    }
+
     pub(crate) fn into_charge(self) -> Option<Charge> {
         self.charge
     }

@@ -24,6 +24,8 @@ pub(super) type HandlerResult = Result<Response, Problem>;
 
 /// Paths that need no token, because they expose no stored data.
 const PUBLIC_PATHS: [&str; 3] = ["/healthz", "/readyz", "/"];
+/// The starts of the paths whose responses hold users' keys or values.
+const VALUE_PATHS: [&str; 5] = ["/kv/", "/doc/", "/keys", "/serial/", "/why/"];
 /// The starts of further paths that need no token.
 const PUBLIC_PREFIXES: [&str; 2] = [health::PORT_PREFIX, console::ASSET_PREFIX];
 
@@ -152,7 +154,8 @@ async fn route_within_ledger(mut router: Router, state: &AppState, request: Requ
     }
 
     let (parts, _) = request.into_parts();
-    let mut room = state.room(Class::Responses);
+    let has_values = VALUE_PATHS.iter().any(|path| parts.uri.path().starts_with(path));
+    let mut room = state.room(if has_values { Class::Responses } else { Class::Reports });
     loop {
         let Ok(response) = router.call(Request::from_parts(parts.clone(), Body::empty())).await;
         match room.admit(response).await {

@@ -49,7 +49,7 @@ impl Input {
     }
 
     /// Reads from the socket after [`Self::next_frame`] has returned `None`, without waiting. True if bytes arrived.
-    pub(super) async fn read(&mut self, stream: &mut Reader) -> io::Result<bool> {
+    pub(super) async fn read(&mut self, stream: &mut Reader, bytes_max: usize) -> io::Result<bool> {
         let wanted = self.read_bytes.max(READ_BYTES_MIN);
         self.reserve(wanted);
         let capacity = self.inbox.capacity() - self.inbox.len();
@@ -57,9 +57,16 @@ impl Input {
         let polled = poll_fn(|context| Poll::Ready(poll_read_buf(Pin::new(&mut *stream), context, &mut self.inbox))).await;
         let Poll::Ready(result) = polled else { return Ok(false) };
         if let Ok(read) = result {
-            self.read_bytes = next_read_bytes(wanted, read, capacity);
+            self.read_bytes = next_read_bytes(wanted, read, capacity).min(bytes_max);
         }
         self.after_read(result)
+    }
+
+    /// Frees an empty inbox that has grown beyond the size of its reads.
+    pub(super) fn shrink(&mut self) {
+        if self.inbox.is_empty() && self.inbox.try_reclaim(2 * self.read_bytes.max(READ_BYTES_MIN) + 1) {
+            self.inbox = BytesMut::new();
+        }
     }
 
     /// The size of the buffer that the next read allocates for a large argument, if it does.

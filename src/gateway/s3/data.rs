@@ -2,14 +2,14 @@
 
 use super::body::RequestBody;
 use super::form::File;
-use crate::limits::{FREE_BUFFER_BYTES_MAX, HTTP_BODY_DEADLINE_MS, STREAM_PIECE_BYTES};
+use crate::limits::{FREE_BUFFER_BYTES_MAX, HTTP_BODY_DEADLINE_MS, S3_INLINE_BYTES_MAX, STREAM_PIECE_BYTES};
 use crate::object::writer::ChunkWriter;
 use crate::ops::s3::{Algorithm, Code, Digester, Digests, Error, Payload};
-use crate::server::{LocalClient, Objects, PeerBackend, Source, UploadError};
+use crate::server::{Class, LocalClient, Objects, PeerBackend, Source, UploadError};
 use bytes::{Bytes, BytesMut};
 use std::io;
 use std::time::Duration;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
 /// A source whose digests are computed as it is read.
 pub(super) struct Data<S> {
@@ -60,9 +60,11 @@ impl<S: Source> Data<S> {
     async fn gather(&mut self) -> Result<Bytes, Error> {
         let mut bytes = BytesMut::with_capacity(self.length as usize);
         let ledger = (self.length > FREE_BUFFER_BYTES_MAX as u64).then(|| self.objects.ledger().clone());
+        let class = if self.length > S3_INLINE_BYTES_MAX as u64 { Class::Requests } else { Class::SmallRequests };
+        let began = Instant::now();
         loop {
             let piece = match &ledger {
-                Some(ledger) => ledger.unless_stalled(self.next()).await.ok_or_else(stalled)?,
+                Some(ledger) => ledger.unless_stalled(class, began, self.next()).await.ok_or_else(stalled)?,
                 None => self.next().await,
             };
             match piece.map_err(source_error)? {

@@ -20,6 +20,7 @@ mod tests;
 
 use super::{Now, PeerConfig};
 use crate::membership::{Phase, Topology};
+use crate::message::{Failure, FailureKind};
 use crate::ring::{MemberId, MemberInfo, Placement};
 use crate::storage::Store;
 use crate::vclock::{Actor, Generation};
@@ -65,6 +66,8 @@ pub(super) struct Cluster {
     /// The newest generation of each member seen on a link.
     generations: BTreeMap<MemberId, KnownGeneration>,
     gossip: Liveness,
+    /// True while a member takes its messages more slowly than writes make them, and its queue has reached its limit.
+    pub has_full_link: bool,
     pub heartbeats: Heartbeats,
     pub stages: Stages,
     pub pace: PaceMonitor,
@@ -91,6 +94,7 @@ impl Cluster {
             links: BTreeMap::new(),
             generations: BTreeMap::new(),
             gossip,
+            has_full_link: false,
             heartbeats: Heartbeats::default(),
             stages: Stages::new(me, store.generation()),
             pace: PaceMonitor::default(),
@@ -98,6 +102,16 @@ impl Cluster {
             distances: Distances::default(),
             encounter: None,
         }
+    }
+
+    /// Fails if this peer must coordinate no write now. Its own clients wait long before that, but other peers forward theirs.
+    #[inline]
+    pub fn check_links(&self) -> Result<(), Failure> {
+        if !self.has_full_link {
+            return Ok(());
+        }
+        let message = format!("{} is overloaded: its link to another peer is full; nothing was written", self.config.name);
+        Err(Failure::new(FailureKind::Overloaded, message))
     }
 
     pub fn config(&self) -> &PeerConfig {

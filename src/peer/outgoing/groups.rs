@@ -27,6 +27,8 @@ pub(in crate::peer) struct Groups<T> {
     open: SlotMap<DefaultKey, Group<T>>,
     /// The sum over the open groups.
     reserved_bytes: usize,
+    /// While true, nothing can be reserved.
+    pub is_crowded: bool,
 }
 
 #[derive(Debug)]
@@ -42,7 +44,7 @@ struct Group<T> {
 
 impl<T> Default for Groups<T> {
     fn default() -> Groups<T> {
-        Groups { open: SlotMap::new(), reserved_bytes: 0 }
+        Groups { open: SlotMap::new(), reserved_bytes: 0, is_crowded: false }
     }
 }
 
@@ -71,6 +73,9 @@ impl<T: PartReply> Groups<T> {
 
     /// Counts a large reply until its call ends. False if it would have to wait for others, and take all calls above `bytes_max`.
     pub fn reserve(&mut self, part: Part, bytes: usize, bytes_max: usize) -> bool {
+        if self.is_crowded {
+            return false;
+        }
         let Some(group) = self.open.get_mut(part.group).filter(|group| group.missing > 1) else { return true };
         if self.reserved_bytes + bytes > bytes_max {
             return false;

@@ -127,6 +127,7 @@ impl Requests {
             None => None,
         };
         if first_attempt.is_none() {
+            cx.cluster.check_links()?;
             check_memory(cx.cluster, replica, partition, &write.key, write.expiry, &intent)?;
             self.check_room_for_chunk(cx.cluster, &write.key, &intent)?;
         }

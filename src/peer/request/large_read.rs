@@ -4,8 +4,8 @@
 //! that turns out to be large is handed back without any work, and runs when its client and the peer have room for it. The same
 //! happens to one of medium size, but only while many of those are running.
 //!
-//! Only an owner of the key knows its size. It paces the large reads that other peers forward, and those learn the size from the
-//! reply.
+//! Only an owner of the key knows its size. It paces the reads of both sizes that other peers forward, and those learn the size from
+//! the reply.
 
 use super::forward::Forwarding;
 use super::operation::ReplyTo;
@@ -53,7 +53,7 @@ impl LargeReplies {
         reply: &Reply,
     ) -> bool {
         let (ReplyTo::Part(part), Reply::Found(found)) = (to, reply) else { return false };
-        let Some(cost) = found.large_read_cost() else { return false };
+        let Some(cost) = found.reserved_cost() else { return false };
 
         self.0.retain(|_, earlier| cx.now.monotonic_ms < earlier.until_ms);
         self.0.insert(from, LargeReply { cost, until_ms: cx.now.monotonic_ms + SILENCE_MS });
@@ -116,11 +116,11 @@ pub(in crate::peer) fn forwarded_large_read(
             if let Some(Request::Read(read)) = message.request()
                 && !is_chunk_key(&read.key) =>
         {
-            let cost = cost_of_part(cluster, replica, &read.key, || read.part.clone()).filter(is_large)?;
+            let cost = cost_of_part(cluster, replica, &read.key, || read.part.clone())?;
             Some((message.id, cost, read.deadline_ms))
         }
         PeerMessage::Fetch(fetch) if fetch.mode != FetchMode::Dots && !is_chunk_key(&fetch.key) => {
-            Some((fetch.operation, cost_of_part(cluster, replica, &fetch.key, || Part::Whole).filter(is_large)?, 0))
+            Some((fetch.operation, cost_of_part(cluster, replica, &fetch.key, || Part::Whole)?, 0))
         }
         PeerMessage::Consensus(messages) if let [message] = &messages[..] => proposed_large_read(cluster, replica, message),
         _ => None,
@@ -136,7 +136,7 @@ pub(in crate::peer) fn proposed_large_read(
 ) -> Option<(OperationId, usize, u32)> {
     match message {
         ConsensusMessage::Propose(Proposal { id, transaction, .. }) if transaction.is_read_only() => {
-            Some((*id, cost_of_transaction(cluster, replica, transaction).filter(is_large)?, transaction.deadline_ms))
+            Some((*id, cost_of_transaction(cluster, replica, transaction)?, transaction.deadline_ms))
         }
         _ => None,
     }

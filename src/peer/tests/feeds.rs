@@ -4,12 +4,14 @@ use crate::abandonment::{ConnectionWatch, Interruptions};
 use crate::message::FailureKind;
 use crate::message::changes::{ChangesRequest, Subject};
 use crate::peer::testing::*;
+use crate::storage::StoreBounds;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 #[test]
 fn requests_whose_client_has_left_make_room_at_once() {
     let mut cluster = TestCluster::new(1);
+    cluster.peer_mut(0).replica.store_mut().set_bounds(StoreBounds { memory_bytes: 128 << 20, ..StoreBounds::default() });
     let is_closed = Arc::new(AtomicBool::new(false));
     let probe = is_closed.clone();
     let client = ConnectionWatch::new(Arc::new(Interruptions::new(0)), move || probe.load(Ordering::Relaxed));

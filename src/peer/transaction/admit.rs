@@ -84,8 +84,10 @@ pub(super) fn check_proposer(
         refuse(FailureKind::Unavailable, &format!("cannot evaluate conditions until its clock is corrected: {skew}"))
     } else if !has_quorum(cluster, partition) {
         Err(no_quorum(cluster, partition))
-    } else {
+    } else if transaction.is_read_only() {
         Ok(())
+    } else {
+        cluster.check_links()
     }
 }
 

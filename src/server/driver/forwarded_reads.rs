@@ -1,5 +1,6 @@
-//! Paces the large reads that another peer forwards, or for which it fetches a value. That peer cannot know their size, and may send thousands at once. Their
-//! replies would overflow the link, so each waits until the link has room. Other messages pass it.
+//! Paces the reads that another peer forwards, or for which it fetches a value, unless their replies are small. That peer cannot know
+//! their size, and may send thousands at once. Their replies would overflow the link, so each waits until the link has room. Other
+//! messages pass it.
 
 use super::Driver;
 use crate::consensus::{ConsensusMessage, FailedProposal};

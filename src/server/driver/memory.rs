@@ -3,9 +3,9 @@
 use super::Driver;
 use crate::limits;
 use crate::ops::redis::MemoryGauge;
+use crate::server::ledger::Class;
 use crate::server::memory_guard::Sample;
 use crate::server::resident::{CollectFreePages, ResidentGauge, resident_bytes};
-use crate::storage::Memory;
 use std::sync::Arc;
 
 /// Serial values can change completely within a second, so the guard needs many samples in that time.
@@ -14,6 +14,9 @@ const SAMPLE_INTERVAL_MS: u64 = 20;
 const COLLECT_INTERVAL_MS: u64 = 200;
 /// The allocator takes about this long to return freed memory. A record cache that was fitted more often would shrink to nothing.
 const CACHE_FIT_INTERVAL_MS: u64 = 1_000;
+/// With less headroom than 1/n of `--memory`, or than these bytes, each sample first reclaims all free pages, and fits the cache.
+const URGENT_SHARE: usize = 32;
+const URGENT_BYTES_MIN: usize = 24 << 20;
 /// Approximate upper bound on the memory of an idle client connection.
 const CONNECTION_BYTES: usize = 24 << 10;
 
@@ -44,27 +47,41 @@ impl Driver {
             if let Some(usage) = self.frontends.serial_usage() {
                 usage.expect_reports(self.linked_serial_members().count());
             }
-            self.fit_cache(now_ms, buffers);
             self.sample_memory(now_ms, buffers);
         }
 
         let free_bytes = self.peer.store().memory_for_new_keys() + serial.unused;
         let working_bytes = self.memory_guard.working_bytes(free_bytes);
         self.frontends.monitor().scripts.set_working_bytes(working_bytes);
-        self.ledger.fit_pool(working_bytes);
+        self.ledger.fit_pool(working_bytes, self.is_memory_urgent());
+        self.peer.set_crowded_replies(self.ledger.is_crowded(Class::Redis));
         self.frontends.objects().fit_budget();
     }
 
+    fn is_memory_urgent(&self) -> bool {
+        let headroom_min = (self.ledger.memory_bytes() / URGENT_SHARE).max(URGENT_BYTES_MIN);
+        self.resident.as_ref().is_some_and(|gauge| gauge.headroom() < headroom_min)
+    }
+
     fn sample_memory(&mut self, now_ms: u64, buffers: usize) {
-        let Some(gauge) = &self.resident else { return };
-        let Memory { bytes_max, cached, .. } = self.peer.store().memory();
+        let Some(gauge) = self.resident.clone() else { return self.fit_cache(now_ms, buffers, resident_bytes) };
+        let cached = self.peer.store().memory().cached;
         gauge.set_cached(cached);
-        if now_ms >= self.collected_ms + COLLECT_INTERVAL_MS {
+        let Some(mut resident) = gauge.sample() else { return };
+
+        if self.is_memory_urgent() {
+            gauge.reclaim();
+            resident = gauge.resident();
+            self.cache_fit_due_ms = now_ms;
+        } else if now_ms >= self.collected_ms + COLLECT_INTERVAL_MS {
             self.collected_ms = now_ms;
-            let is_near_limit = gauge.headroom() < bytes_max - Memory::measured_max(bytes_max);
-            if is_near_limit { gauge.reclaim() } else { gauge.release_thread_pages() }
+            gauge.release_thread_pages();
         }
-        let Some(resident) = gauge.sample() else { return };
+        if gauge.is_cache_claimed() {
+            self.peer.set_resident_memory(usize::MAX);
+        } else {
+            self.fit_cache(now_ms, buffers, || Some(resident));
+        }
 
         let serial = self.frontends.serial_usage();
         let sample = Sample {
@@ -82,13 +99,11 @@ impl Driver {
         self.peer.set_measured_memory(self.memory_guard.measured_bytes());
     }
 
-    fn fit_cache(&mut self, now_ms: u64, buffers: usize) {
-        if self.resident.as_ref().is_some_and(|gauge| gauge.is_cache_claimed()) {
-            self.peer.set_resident_memory(usize::MAX);
-        } else if now_ms >= self.cache_fitted_ms + CACHE_FIT_INTERVAL_MS
-            && let Some(resident) = resident_bytes()
+    fn fit_cache(&mut self, now_ms: u64, buffers: usize, measure: impl FnOnce() -> Option<usize>) {
+        if now_ms >= self.cache_fit_due_ms
+            && let Some(resident) = measure()
         {
-            self.cache_fitted_ms = now_ms;
+            self.cache_fit_due_ms = now_ms + CACHE_FIT_INTERVAL_MS;
             let burst = burst_margin(self.peer.store().memory().bytes_max).saturating_sub(buffers);
             self.peer.set_resident_memory(resident + burst);
         }

@@ -121,8 +121,8 @@ pub(super) struct Driver {
     sampled_ms: u64,
     /// When the allocator was last asked for its free pages, in monotonic milliseconds.
     collected_ms: u64,
-    /// When the record cache was last fitted to the resident size, in monotonic milliseconds.
-    cache_fitted_ms: u64,
+    /// When the record cache is next fitted to the resident size, in monotonic milliseconds.
+    cache_fit_due_ms: u64,
     /// When the frontends' alarms and windows were last brought up to date, in monotonic milliseconds.
     reviewed_ms: u64,
     /// When the calls that have partly ended were last reported, in monotonic milliseconds.
@@ -237,7 +237,7 @@ impl Driver {
             memory_guard: MemoryGuard::new(memory_bytes),
             sampled_ms: 0,
             collected_ms: 0,
-            cache_fitted_ms: 0,
+            cache_fit_due_ms: 0,
             reviewed_ms: 0,
             reported_ms: 0,
             internal: ledger.charge(Class::Internal, 0),
@@ -271,6 +271,7 @@ impl Driver {
             port.set_checked_clock(checked_clock);
             port.set_has_cluster(self.peer.topology().is_some());
             port.set_forwards_reads(self.peer.forwards_reads());
+            port.set_holds_writes(self.has_congested_link);
         }
         self.frontends.completions.flush();
 
@@ -288,7 +289,9 @@ impl Driver {
             self.peer.set_refusing_streams(self.frontends.objects().is_refusing());
         }
 
-        self.peer.next_wake()
+        // A link that has stopped causes no flush by itself.
+        let link_review_ms = self.has_congested_link.then_some(now_ms + LINK_REVIEW_INTERVAL_MS);
+        self.peer.next_wake().into_iter().chain(link_review_ms).min()
     }
 
     /// Submits the next WAL write, and writes to the sockets that have queued frames.
@@ -547,6 +550,8 @@ impl Driver {
 
 /// Interval at which the frontends' alarms and windows are brought up to date.
 const REVIEW_INTERVAL_MS: u64 = 1_000;
+/// How often a congested link is reviewed (milliseconds).
+const LINK_REVIEW_INTERVAL_MS: u64 = 10;
 
 /// Interval between reports of calls that have partly ended. Heartbeats cause a flush at least this often.
 const PARTIAL_REPORT_INTERVAL_MS: u64 = 100;

@@ -1,7 +1,8 @@
 //! Queues the frames that `link` chooses on the members' connections, and keeps those queues short.
 //!
-//! While a queue is more than half full, clients' writes wait. The link is closed only if its member does not keep up: it is frozen,
-//! cut off or has stepped back. Writes then go on without it, and leave hints.
+//! While a queue is more than half full, the writes of this peer's clients wait. Those that other peers forward are refused once it
+//! is full. The link is closed only if its member does not keep up: it is frozen, cut off or has stepped back. Writes then go on
+//! without it, and leave hints.
 
 use super::{Driver, LinkState};
 use crate::consensus::ConsensusMessage;
@@ -75,6 +76,7 @@ impl Driver {
     #[inline]
     pub(super) fn review_links(&mut self, now_ms: u64) {
         self.has_congested_link = false;
+        let mut has_full_link = false;
         for (member, LinkState { connection, pace, .. }) in &mut self.links {
             let is_long = connection.queued_bytes() > self.link_queue_bytes_max / 2;
             if !is_long || connection.written_bytes() >= pace.written_bytes + LINK_PACE_BYTES {
@@ -86,12 +88,14 @@ impl Driver {
 
             if now_ms < pace.at_ms + LINK_PACE_MS && !self.peer.stepped_back_members().contains(member) {
                 self.has_congested_link = true;
+                has_full_link |= connection.is_overflowing(self.link_queue_bytes_max);
                 connection.request_flush_on_progress(self.signals.clone());
             } else if connection.is_overflowing(self.link_queue_bytes_max) {
                 tracing::warn!(%member, "closed a link: the peer is not reading its messages");
                 connection.close();
             }
         }
+        self.peer.set_full_link(has_full_link);
     }
 }
 

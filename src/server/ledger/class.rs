@@ -21,6 +21,8 @@ pub(crate) enum Class {
     SmallResponses,
     /// Larger responses.
     Responses,
+    /// Those that hold no values, such as the metrics and the console. They matter most when the others are full.
+    Reports,
     /// Those of `/batch/get`.
     Batches,
     /// Those of `/changes`.
@@ -49,12 +51,13 @@ impl Class {
     /// Each class with its label in the metrics, its floor and its ceiling (parts), in the order of their declaration.
     ///
     /// The floors and the least pool add up to 3/16 of `--memory`, which is what the keys of a full peer leave.
-    pub(super) const TABLE: [(Class, &str, usize, usize); 16] = [
+    pub(super) const TABLE: [(Class, &str, usize, usize); 17] = [
         (Class::SmallRequests, "small_requests", 1, 8),
         (Class::Requests, "requests", 2, 16),
         (Class::Forms, "forms", 0, 8),
         (Class::SmallResponses, "small_responses", 1, 16),
         (Class::Responses, "responses", 2, 32),
+        (Class::Reports, "reports", 0, 4),
         (Class::Batches, "batches", 0, 32),
         (Class::Changes, "changes", 2, 16),
         (Class::Pages, "pages", 2, 16),
@@ -72,6 +75,7 @@ impl Class {
     pub(crate) fn for_size(self, bytes: usize) -> Class {
         match self {
             _ if bytes > SMALL_BUFFER_BYTES_MAX => self,
+            Class::Reports => self,
             Class::Requests => Class::SmallRequests,
             _ => Class::SmallResponses,
         }

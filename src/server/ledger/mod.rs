@@ -15,7 +15,7 @@ mod tests;
 pub(crate) use class::Class;
 
 use super::requester::current_requester;
-use crate::limits::{BUFFER_WAIT_MS_MAX, STALL_MS, VALUE_BYTES_MAX};
+use crate::limits::{BUFFER_WAIT_MS_MAX, SLOW_SENDER_MS, STALL_MS, VALUE_BYTES_MAX};
 use crate::message::{Failure, FailureKind};
 use class::{PARTS, POOL_PARTS_MAX, POOL_PARTS_MIN};
 use std::sync::Arc;
@@ -37,6 +37,8 @@ pub(crate) struct Ledger {
     /// Indexed by [`Class`].
     accounts: [Account; Class::TABLE.len()],
     pool: AtomicUsize,
+    /// The size of the pool unless a burst has filled the memory.
+    usual_pool: AtomicUsize,
     /// What all classes hold above their floors. Threads that race can make it negative for a moment.
     drawn: AtomicIsize,
     /// The callers that wait, in all classes.
@@ -90,6 +92,7 @@ impl Ledger {
             memory_bytes,
             accounts: Class::TABLE.map(account),
             pool: AtomicUsize::new(POOL_PARTS_MAX * part),
+            usual_pool: AtomicUsize::new(POOL_PARTS_MAX * part),
             drawn: AtomicIsize::new(0),
             waiting: AtomicUsize::new(0),
             released: Notify::new(),
@@ -136,6 +139,16 @@ impl Ledger {
         wanted <= self.account(class).floor || wanted <= self.limit(class)
     }
 
+    /// True if a class holds over half of its limit.
+    pub(crate) fn is_crowded(&self, class: Class) -> bool {
+        2 * self.held(class) > self.limit(class)
+    }
+
+    /// The largest response that a caller should make if it has the choice.
+    pub(crate) fn response_bytes_max(&self) -> usize {
+        self.usual_pool.load(Relaxed)
+    }
+
     /// The sum of all charges.
     pub(crate) fn total(&self) -> usize {
         self.accounts.iter().map(|account| account.held.load(Relaxed)).sum()
@@ -151,10 +164,16 @@ impl Ledger {
         self.memory_bytes
     }
 
-    /// Gives the pool half of the memory that keys leave free. The other half is for the copies that no charge shows.
-    pub(super) fn fit_pool(&self, free_bytes: usize) {
+    /// Gives the pool a third of the memory that keys leave free. The rest is for the copies and free pages that no charge shows.
+    /// If those have brought the process near its limit, the pool has its least size.
+    pub(super) fn fit_pool(&self, free_bytes: usize, is_near_limit: bool) {
         let part = self.memory_bytes / PARTS;
-        let pool = (free_bytes / 2 / part.max(1)).clamp(POOL_PARTS_MIN, POOL_PARTS_MAX) * part;
+        let usual = (free_bytes / 3 / part.max(1)).clamp(POOL_PARTS_MIN, POOL_PARTS_MAX) * part;
+        if usual != self.usual_pool.load(Relaxed) {
+            self.usual_pool.store(usual, Relaxed);
+        }
+
+        let pool = if is_near_limit { POOL_PARTS_MIN * part } else { usual };
         if pool != self.pool.load(Relaxed) && self.pool.swap(pool, SeqCst) < pool {
             self.released.notify_waiters();
         }
@@ -165,11 +184,15 @@ impl Ledger {
         self.shortage.notified().await;
     }
 
-    /// Waits for the next bytes of a request that has a charge. `None` if its client has paused, and others wait for memory.
-    pub(crate) async fn unless_stalled<T>(&self, input: impl Future<Output = T>) -> Option<T> {
+    /// Waits for the next bytes of a request that has had a charge `since` then. `None` if its client has paused or is slow, and
+    /// others wait for that memory.
+    pub(crate) async fn unless_stalled<T>(&self, class: Class, since: Instant, input: impl Future<Output = T>) -> Option<T> {
         let stalled = async {
-            sleep(Duration::from_millis(STALL_MS)).await;
+            sleep(Duration::from_millis(STALL_MS).min(Duration::from_millis(SLOW_SENDER_MS).saturating_sub(since.elapsed()))).await;
             self.shortage().await;
+            while self.held(class) <= self.account(class).floor && !self.is_awaited(class) {
+                self.shortage().await;
+            }
         };
         tokio::select! {
             biased;
@@ -185,17 +208,20 @@ impl Ledger {
 
     async fn wait(self: &Arc<Ledger>, class: Class, bytes: usize) -> Result<Charge, NoRoom> {
         let _waiter = Waiter::new(self);
-        if let Some(requester) = current_requester() {
-            requester.on_lack_of_memory();
-        }
+        let requester = current_requester().inspect(|requester| requester.on_lack_of_memory());
 
         let began = Instant::now();
         let granted = async {
             let _turn = self.account(class).turn.lock().await;
             loop {
+                // Under overload, the work for clients that have timed out would make the next ones time out too.
+                if requester.as_ref().is_some_and(|requester| requester.has_given_up()) {
+                    return Err(NoRoom);
+                }
+
                 let released = self.released.notified();
                 if self.fits(class, bytes, 0) {
-                    return self.charge(class, bytes);
+                    return Ok(self.charge(class, bytes));
                 }
                 if began.elapsed() >= SHORTAGE_DELAY {
                     self.report_shortage();
@@ -203,13 +229,16 @@ impl Ledger {
                 let _ = timeout(SHORTAGE_DELAY, released).await;
             }
         };
-        timeout(Duration::from_millis(BUFFER_WAIT_MS_MAX), granted).await.map_err(|_| NoRoom)
+        timeout(Duration::from_millis(BUFFER_WAIT_MS_MAX), granted).await.unwrap_or(Err(NoRoom))
     }
 
     /// True if a caller that has `own` bytes of the class may take more without overtaking anybody.
     fn admits(&self, class: Class, bytes: usize, own: usize) -> bool {
-        let is_awaited = self.waiting.load(SeqCst) > 0 && self.account(class).turn.try_lock().is_err();
-        !is_awaited && self.fits(class, bytes, own)
+        !self.is_awaited(class) && self.fits(class, bytes, own)
+    }
+
+    fn is_awaited(&self, class: Class) -> bool {
+        self.waiting.load(SeqCst) > 0 && self.account(class).turn.try_lock().is_err()
     }
 
     /// A charge may exceed the limit if it is alone in its class, or it could never be granted. Only one very large one does so.

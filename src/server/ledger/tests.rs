@@ -18,9 +18,9 @@ fn the_floors_and_the_least_pool_fit_beside_the_keys_of_a_full_peer() {
 
 #[test]
 fn a_class_that_takes_the_whole_pool_leaves_the_others_their_floors() {
-    for (free_mib, responses) in [(128, 32), (24, 14), (0, 8)] {
+    for (free_mib, responses) in [(128, 32), (36, 14), (0, 8)] {
         let ledger = Ledger::new(128 * MIB);
-        ledger.fit_pool(free_mib * MIB);
+        ledger.fit_pool(free_mib * MIB, false);
         let held = [Class::Responses, Class::Requests, Class::Pages].map(|class| fill(&ledger, class, MIB));
         assert_eq!((held[0].len(), held[2].len()), (responses, 2));
         drop(held);
@@ -31,7 +31,7 @@ fn a_class_that_takes_the_whole_pool_leaves_the_others_their_floors() {
 #[test]
 fn only_one_very_large_charge_exceeds_the_pool() {
     let ledger = Ledger::new(128 * MIB);
-    ledger.fit_pool(0);
+    ledger.fit_pool(128 * MIB, true);
     let mut batch = ledger.try_take(Class::Batches, MIB).unwrap();
     assert!(batch.try_set(16 * MIB));
     assert!(ledger.try_take(Class::Requests, 16 * MIB).is_none());
@@ -77,4 +77,18 @@ async fn callers_get_room_in_order_and_report_the_shortage() {
     drop(first.await.unwrap());
     assert_eq!(second.await.unwrap().bytes(), MIB);
     assert_eq!(ledger.waiting.load(SeqCst), 0);
+}
+
+#[tokio::test]
+async fn a_slow_sender_gives_way_only_if_its_memory_is_wanted() {
+    let ledger = Ledger::new(128 * MIB);
+    let _held = [fill(&ledger, Class::Requests, MIB), Vec::from_iter(ledger.try_take(Class::SmallRequests, 10_000))];
+    let since = Instant::now() - Duration::from_millis(SLOW_SENDER_MS);
+    let silent = |class| ledger.unless_stalled(class, since, std::future::pending::<()>());
+    tokio::select! {
+        biased;
+        _ = ledger.take(Class::Requests, MIB) => panic!("there is no room"),
+        _ = silent(Class::SmallRequests) => panic!("its class is within its floor"),
+        _ = silent(Class::Requests) => {}
+    }
 }

@@ -75,6 +75,8 @@ pub(super) struct Port {
     has_cluster: AtomicBool,
     /// See `Peer::forwards_reads`.
     forwards_reads: AtomicBool,
+    /// True while writes must wait for a congested link.
+    holds_writes: AtomicBool,
 }
 
 #[derive(Default, Debug)]
@@ -101,6 +103,8 @@ struct State {
 struct Lane {
     /// Oldest first. May include cancelled calls, whose slots are gone.
     queue: VecDeque<DefaultKey>,
+    /// The writes that reads have passed while a link is congested. They return to the front of the queue.
+    held: Vec<DefaultKey>,
     /// In requests.
     running: usize,
     running_max: usize,
@@ -142,7 +146,7 @@ fn wake_relay(mut state: MutexGuard<'_, State>) {
 
 impl Lane {
     fn new(running_max: usize) -> Lane {
-        Lane { queue: VecDeque::new(), running: 0, running_max, window: None }
+        Lane { queue: VecDeque::new(), held: Vec::new(), running: 0, running_max, window: None }
     }
 
     fn for_chunks() -> Lane {
@@ -165,6 +169,7 @@ impl Default for Port {
             checked_clock: Mutex::default(),
             has_cluster: AtomicBool::new(false),
             forwards_reads: AtomicBool::new(false),
+            holds_writes: AtomicBool::new(false),
         }
     }
 }
@@ -267,7 +272,7 @@ impl Port {
         let mut state = self.lock();
         state.is_fenced = false;
         state.distribute_completions(callers);
-        state.admit(self.window_factor());
+        state.admit(self.window_factor(), self.holds_writes.load(Ordering::Relaxed));
         state.relay = Some(context.waker().clone());
         let driver = if state.batch.is_empty() { None } else { state.driver.take() };
         drop(state);
@@ -306,13 +311,6 @@ impl Port {
         self.taken_requesters.lock().unwrap_or_else(PoisonError::into_inner).take(id)
     }
 
-    /// Records that the writes of the batch wait for memory.
-    pub(super) fn on_lack_of_memory(&self) {
-        for requester in self.taken_requesters.lock().unwrap_or_else(PoisonError::into_inner).iter() {
-            requester.on_lack_of_memory();
-        }
-    }
-
     /// Ends running calls, and leaves the vector empty. Those that have already ended are ignored.
     pub(super) fn complete(&self, completions: &mut Vec<(u64, Completion)>) {
         let mut state = self.lock();
@@ -339,6 +337,14 @@ impl Port {
 
     pub(super) fn set_forwards_reads(&self, forwards_reads: bool) {
         self.forwards_reads.store(forwards_reads, Ordering::Relaxed);
+    }
+
+    #[inline]
+    pub(super) fn set_holds_writes(&self, holds_writes: bool) {
+        if self.holds_writes.load(Ordering::Relaxed) != holds_writes {
+            self.holds_writes.store(holds_writes, Ordering::Relaxed);
+            wake_relay(self.lock());
+        }
     }
 
     pub(super) fn set_window_factor(&self, factor: usize) {
@@ -378,6 +384,7 @@ impl Port {
 
         for lane in &mut state.lanes {
             lane.queue = VecDeque::new();
+            lane.held = Vec::new();
             lane.running = 0;
         }
         state.is_fenced = true;
@@ -397,13 +404,27 @@ impl Port {
 
 impl State {
     /// Moves calls from the lanes to the batch, as far as their limits allow.
-    fn admit(&mut self, window_factor: usize) {
+    fn admit(&mut self, window_factor: usize, holds_writes: bool) {
         for lane in &mut self.lanes {
+            while !holds_writes && let Some(key) = lane.held.pop() {
+                lane.queue.push_front(key);
+            }
+
             let factor = if lane.window.is_some() { 1 } else { window_factor.min(LANE_FACTOR_MAX) };
             while lane.running < lane.running_max.saturating_mul(factor)
                 && let Some(key) = lane.queue.pop_front()
             {
                 let Some(slot @ Slot { progress: SlotProgress::Queued(..), .. }) = self.slots.get_mut(key) else { continue };
+                // The calls under a lock keep their order.
+                if holds_writes
+                    && let SlotProgress::Queued(_, work, requester) = &slot.progress
+                    && (work.is_write() || matches!(work, Work::Locked(_)))
+                {
+                    requester.iter().for_each(|requester| requester.on_lack_of_memory());
+                    lane.held.push(key);
+                    continue;
+                }
+
                 let SlotProgress::Queued(frontend, work, requester) =
                     std::mem::replace(&mut slot.progress, SlotProgress::Running(0, None))
                 else {
@@ -492,6 +513,7 @@ impl State {
         self.id_offset = self.id_offset.wrapping_add(std::mem::take(&mut self.slots).capacity() as u64 + 1);
         for lane in &mut self.lanes {
             lane.queue = VecDeque::new();
+            lane.held = Vec::new();
         }
     }
 }

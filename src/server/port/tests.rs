@@ -65,6 +65,18 @@ fn a_pipeline_wakes_the_relay_the_driver_and_its_caller_once() {
 }
 
 #[test]
+fn reads_pass_the_writes_that_wait_for_a_link() {
+    let port = Port::default();
+    let write = |name| port.submit(LaneId::DEFAULT, name, Work::Call(Box::new(Call::Updates(Default::default()))));
+    port.set_holds_writes(true);
+    let _tickets = [write("a"), submit(&port, LaneId::DEFAULT, "read"), write("b")];
+    assert_eq!(admit(&port).0, ["read"]);
+    let _later = write("c");
+    port.set_holds_writes(false);
+    assert_eq!(admit(&port).0, ["a", "b", "c"]);
+}
+
+#[test]
 fn a_full_lane_keeps_its_order_and_does_not_delay_another() {
     let (port, caller) = (Port::default(), Arc::default());
     let limited = port.add_lane(2);

@@ -77,7 +77,7 @@ impl State {
             (Call::Reads(keys), Response::Values(replies)) if keys.len() > 1 => {
                 for (key, reply) in keys.iter().zip(replies) {
                     if unfit_cost.is_some()
-                        && let Some(cost) = reply.large_read_cost()
+                        && let Some(cost) = reply.reserved_cost()
                     {
                         *reply = BriefReply::Large { key: key.clone(), cost: Some(cost) };
                     }
@@ -103,11 +103,11 @@ pub(super) fn defer(frontend: &'static str, work: Work, cost: u32) -> SlotProgre
 /// The cost of a response's large values, if it has any.
 fn cost_of_response(response: &Response) -> Option<u32> {
     match response {
-        Response::Values(replies) => replies.iter().filter_map(BriefReply::large_read_cost).reduce(u32::saturating_add),
-        Response::Request(reply) => reply.large_read_cost(),
+        Response::Values(replies) => replies.iter().filter_map(BriefReply::reserved_cost).reduce(u32::saturating_add),
+        Response::Request(reply) => reply.reserved_cost(),
         Response::Transaction(Ok(outcome)) => {
             let values = outcome.results.iter().flat_map(|result| &result.previous);
-            values.filter_map(Found::large_read_cost).reduce(u32::saturating_add)
+            values.filter_map(Found::reserved_cost).reduce(u32::saturating_add)
         }
         _ => None,
     }

@@ -135,7 +135,15 @@ impl Connection {
         self.paused_since = None;
         if has_capacity && !reads {
             self.shared.ledger.report_shortage();
+            // The wait is not the client's fault.
+            self.partial_since = None;
         }
+    }
+
+    /// True if the client has paused in a large command or block, or is slow to send it.
+    pub(super) fn is_input_stalled(&self) -> bool {
+        let since = self.block_overdraft_since.or(self.partial_since);
+        has_expired(self.paused_since, limits::STALL_MS) || has_expired(since, limits::SLOW_SENDER_MS)
     }
 
     /// The time of the next timeout, lease renewal or memory budget poll.

@@ -90,7 +90,7 @@ struct Connection {
     admission: Admission,
     /// Accept no more commands, and close once all responses are sent.
     closing: bool,
-    /// True once the client can no longer receive. Its commands still run, and their replies are dropped.
+    /// True once the client can no longer receive. Its writes still run, and all replies are dropped.
     is_reset: bool,
     /// Timer starts: `partial_since` for a partial command, `blocked_since` for blocked responses.
     partial_since: Option<Instant>,
@@ -223,6 +223,9 @@ impl Connection {
             // First, so that a client that keeps its pipeline full still gets messages.
             self.queue_messages();
             let needs_input = self.dispatch_buffered();
+            if self.is_reset {
+                self.queue.skip_reads();
+            }
             self.encode_responses();
             if self.closing || self.is_reset {
                 self.refuse_invalidations();
@@ -328,7 +331,7 @@ impl Connection {
                     }
 
                     let received = if has_capacity {
-                        self.input.read(&mut self.socket.reader).await
+                        self.input.read(&mut self.socket.reader, self.session.local_client().read_bytes_max()).await
                     } else {
                         self.input.read_ahead(&self.socket.reader)
                     };
@@ -392,7 +395,7 @@ impl Connection {
                         return Ok(());
                     }
                 }
-                Event::Shortage if has_expired(self.paused_since, limits::STALL_MS) => self.drop_paused_input(),
+                Event::Shortage if self.is_input_stalled() => self.drop_paused_input(),
                 Event::Shortage => {}
                 Event::Timeout
                     if lacks_memory && self.rejected.is_none() && has_expired(self.blocked_since, limits::DRAIN_DEADLINE_MS) =>
@@ -451,10 +454,12 @@ impl Connection {
 
     /// Closes the connection of a client that holds up others. Its unfinished command or block never runs.
     fn drop_paused_input(&mut self) {
-        tracing::warn!(address = %self.session.info.address, "closed a Redis client that had paused in a large command");
+        tracing::warn!(address = %self.session.info.address, "closed a Redis client that was slow to send a large command");
         self.input = Input::default();
         self.release_overdraft();
-        self.queue_notice(Response::error("not executed: the command paused while other clients were waiting for its memory"));
+        self.queue_notice(Response::error(
+            "not executed: the command arrived slowly while other clients were waiting for its memory",
+        ));
         self.begin_close();
     }
 

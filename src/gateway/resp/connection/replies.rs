@@ -4,6 +4,7 @@ use super::Connection;
 use crate::gateway::resp::encoding::Protocol;
 use crate::gateway::resp::script_host::Output;
 use crate::gateway::resp::streamed::StreamedReply;
+use crate::limits::SOCKET_READ_BYTES_MAX;
 use crate::ops::redis::{Receipt, Response};
 use crate::server::limit_unsent;
 use futures_util::FutureExt;
@@ -158,9 +159,11 @@ impl Connection {
         }
         self.session.large_reads.on_drained();
 
-        // One burst of messages would otherwise leave a large buffer in every subscriber's connection.
-        if self.session.subscriptions.is_listening() {
+        // One burst would otherwise leave large buffers in every subscriber's connection, or in each of very many.
+        let is_crowded = || self.queue.is_empty() && self.session.local_client().read_bytes_max() < SOCKET_READ_BYTES_MAX / 2;
+        if self.session.subscriptions.is_listening() || is_crowded() {
             self.out.shrink();
+            self.input.shrink();
         }
         Ok(())
     }

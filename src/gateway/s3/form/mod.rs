@@ -22,6 +22,7 @@ use super::tags::{parse_tagging, tag_header};
 use crate::gateway::http::meter::note_principal;
 use crate::limits::HTTP_BODY_DEADLINE_MS;
 use crate::ops::s3::{Code, Error, Headers};
+use crate::server::Class;
 use crate::system::wall_ms;
 use axum::http::Method;
 use axum::http::header::AUTHORIZATION;
@@ -30,7 +31,7 @@ use base64::engine::general_purpose::STANDARD;
 use hyper::body::{Body, Incoming};
 use std::time::Duration;
 use success::Success;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
 /// The time for the fields, and again for the start of the file. The rest has the timeouts of a stream.
 const READ_TIMEOUT: Duration = Duration::from_millis(HTTP_BODY_DEADLINE_MS);
@@ -48,7 +49,8 @@ pub(super) fn has_upload_url(request: &Request) -> bool {
 
 /// Reads a part of a form into memory.
 async fn read_in_time<T>(app: &App, reading: impl Future<Output = Result<T, Error>>) -> Result<T, Error> {
-    timeout(READ_TIMEOUT, app.client.ledger().unless_stalled(reading)).await.ok().flatten().ok_or_else(stalled)?
+    let reading = app.client.ledger().unless_stalled(Class::Forms, Instant::now(), reading);
+    timeout(READ_TIMEOUT, reading).await.ok().flatten().ok_or_else(stalled)?
 }
 
 /// Stores the file of a form. Sets `is_verified` if the signature of its policy is right.

@@ -104,6 +104,8 @@ pub(crate) async fn keys(db: &Database<impl RedisBackend>, args: &[Bytes]) -> Co
     let mut start = PageStart::default();
 
     loop {
+        // Any number of clients may wait here, so the page must not have been fetched yet.
+        cover(&*db.backend, bytes + db.page_bytes(scan.count)).await;
         let (page, next) = db.list_page(&scan.prefix(), scan.count, start).await?;
         let page = scan.filter(db.runtime(), page).await;
 
@@ -119,7 +121,6 @@ pub(crate) async fn keys(db: &Database<impl RedisBackend>, args: &[Bytes]) -> Co
         }
 
         let Some(next) = next else { return Ok(Response::Array(keys)) };
-        cover(&*db.backend, bytes).await;
         start = next;
     }
 }

@@ -5,9 +5,10 @@ use super::failures::Failures;
 use super::quorums::Quorums;
 use crate::auth::{BucketKey, Role};
 use crate::base::concurrent::for_each_concurrent;
-use crate::limits::RESP_CONCURRENT_KEYS;
+use crate::limits::{RESP_CONCURRENT_KEYS, SCAN_PAGE_KEYS_MAX, scan_working_bytes};
 use crate::ops::redis::backend::RedisBackend;
 use crate::ops::redis::error::ErrorCode;
+use crate::ops::redis::reply_budget::cover;
 use crate::ops::redis::response::{CommandResult, Response};
 use crate::ops::redis::unsupported::FLUSHALL_IN_BLOCK;
 use crate::ops::s3::{CACHE_WAIT, UploadId, is_written_by_s3};
@@ -47,6 +48,7 @@ async fn scan_and_delete(db: &Database<impl RedisBackend>, scope: FlushScope) ->
         FlushScope::Everything => Scan { r, spans_databases: true, ..Scan::of(Bytes::new()) },
     });
 
+    cover(&*db.backend, scan_working_bytes(SCAN_PAGE_KEYS_MAX)).await;
     let mut failures = Failures::default();
     let mut has_begun = false;
     while failures.is_empty() {

@@ -7,7 +7,7 @@ use super::database::Database;
 use super::random::random_index;
 use super::workspace::Workspace;
 use crate::auth::Action;
-use crate::limits::{KEY_BYTES_MAX, RESP_COUNTED_KEYS_MAX};
+use crate::limits::{KEY_BYTES_MAX, RESP_COUNTED_KEYS_MAX, scan_page_bytes};
 use crate::message::bucket_key::{BUCKETS_ROOT, is_s3_prefix};
 use crate::message::{DatabaseId, Failure, INTERNAL_PREFIX, is_reserved_name, key_name};
 use crate::ops::buckets::{ExistingBuckets, bucket_exists};
@@ -70,6 +70,11 @@ impl<B: RedisBackend> Database<B> {
         let refusal = "invalid cursor: it has expired, predates a restart, or belongs to another token or an unreachable peer; \
              restart the scan at 0";
         after.ok_or_else(|| Response::error(refusal))
+    }
+
+    /// The memory of such a page before its reply has any of it. A serial database lends its keys.
+    pub(crate) fn page_bytes(&self, count: usize) -> usize {
+        if self.workspace().is_some() { 0 } else { scan_page_bytes(count) }
     }
 
     /// A page of a listing that needs no cursor, and the start of the next one. The caller must filter the keys.

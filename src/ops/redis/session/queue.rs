@@ -241,6 +241,16 @@ impl<T: Clone> Queue<T> {
         Some((response, tag))
     }
 
+    /// Ends the runs of reads that have begun, for a client that can no longer receive. Their responses are null.
+    pub(crate) fn skip_reads(&mut self) {
+        for slot in self.slots.iter_mut().filter(|slot| slot.runner.is_some() && !slot.access.writes()) {
+            if matches!(slot.state, State::Gathering(_) | State::Running(_)) {
+                let responses = Response::Array((0..slot.responses()).map(|_| Response::Null).collect());
+                slot.state = State::Running(Box::pin(std::future::ready(Ok(responses))));
+            }
+        }
+    }
+
     /// Drops all responses, and all commands except running writes, which may hold locks and run the commands of other clients.
     pub(crate) fn abandon(&mut self) {
         let mut kept = Queue { is_abandoned: true, turn: self.turn(), ..Queue::default() };

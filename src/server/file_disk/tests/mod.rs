@@ -20,7 +20,7 @@ fn the_data_directory_lock_is_exclusive() {
 fn the_error_for_an_unusable_directory_includes_its_path() {
     let file = NamedTempFile::new().unwrap();
     let error = FileDisk::open(file.path()).err().expect("the path is a file").to_string();
-    assert!(error.contains("henge-file-disk"), "{error}");
+    assert!(error.contains(file.path().to_str().unwrap()), "{error}");
 }
 
 #[test]

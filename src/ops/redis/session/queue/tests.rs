@@ -172,6 +172,17 @@ fn get_behind_a_write_waits_alone_and_a_write_waits_for_a_run() {
     assert_eq!(harness.responses()[1..], ["a", "b", "c", "d"].map(Response::bulk));
 }
 
+#[test]
+fn skipped_reads_do_not_run_and_the_writes_behind_them_do() {
+    let (mut harness, echo) = (Harness::default(), Rc::new(Echo::default()));
+    for command in [Plain::Get("a".into(), ReadAs::Text), Plain::Get("b".into(), ReadAs::Text), set("a")] {
+        harness.queue.push_plain(command, echo.clone(), 2, 10);
+    }
+    harness.queue.skip_reads();
+    harness.started();
+    assert_eq!((echo.0.take(), harness.responses()), (vec![1], vec![Response::Null, Response::Null, Response::bulk("a")]));
+}
+
 fn set(key: &'static str) -> Plain {
     Plain::Update(KeyUpdate { key: key.into(), operation: Operation::Put("v".into(), Expiry::Never) })
 }
