@@ -70,7 +70,7 @@ async fn a_native_client_that_is_late_to_read_holds_few_replies() {
 
 #[tokio::test]
 async fn large_batch_responses_wait_for_room() {
-    const KEYS: usize = 12;
+    const KEYS: usize = 8;
     let budget = with_large_value("memory-batches").await;
     let address = budget.cluster.peers[0].address_of(Frontend::Http);
     let body = serde_json::json!({ "keys": vec!["k"; KEYS] }).to_string();

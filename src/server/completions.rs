@@ -1,6 +1,6 @@
 //! The way back from the peer to the ports: the address of each response, and the completions that wait for the next flush.
 
-use super::ledger::Charge;
+use super::ledger::{Charge, Ledger};
 use super::port::{Admitted, Completion, Port};
 use super::requester::BatchRequesters;
 use crate::abandonment::SharedRequester;
@@ -13,6 +13,8 @@ pub(super) struct Recipient(pub u8);
 
 /// Client IDs from this one on are recipients. No connection gets one, since its low half is an index into a small table.
 const FIRST_CLIENT_ID: u64 = u64::MAX << 16;
+/// The large reads of all ports together take about 1/n of the memory.
+const LARGE_READS_SHARE: usize = 64;
 
 impl Recipient {
     #[inline]
@@ -32,6 +34,7 @@ impl Recipient {
 /// The ports, of which the first is that of the core's thread, and what has yet to be handed to them.
 pub(super) struct Completions {
     ports: Vec<Outlet>,
+    ledger: Arc<Ledger>,
     /// The clients that wait for the writes of the driver's pending batch.
     pub(super) requesters: BatchRequesters<Origin>,
 }
@@ -43,9 +46,12 @@ struct Outlet {
 }
 
 impl Completions {
-    pub(super) fn new(ports: impl IntoIterator<Item = Arc<Port>>) -> Completions {
-        let ports = ports.into_iter().map(|port| Outlet { port, unsent: Vec::new() }).collect();
-        Completions { ports, requesters: BatchRequesters::default() }
+    pub(super) fn new(ports: impl IntoIterator<Item = Arc<Port>>, ledger: Arc<Ledger>) -> Completions {
+        let ports = Vec::from_iter(ports.into_iter().map(|port| Outlet { port, unsent: Vec::new() }));
+        for Outlet { port, .. } in &ports {
+            port.limit_large_reads(ledger.memory_bytes() / LARGE_READS_SHARE / ports.len());
+        }
+        Completions { ports, ledger, requesters: BatchRequesters::default() }
     }
 
     /// See [`Port::take_requester`].
@@ -92,6 +98,7 @@ impl Completions {
     /// Hands each port its completions.
     pub(super) fn flush(&mut self) {
         for Outlet { port, unsent } in self.ports.iter_mut().filter(|outlet| !outlet.unsent.is_empty()) {
+            port.charge_unsized(unsent, &self.ledger);
             port.complete(unsent);
         }
     }

@@ -52,7 +52,7 @@ impl Frontends {
         access: Arc<Access>,
     ) -> Frontends {
         let others = workers.iter().map(|worker| worker.port.clone()).filter(|other| !Arc::ptr_eq(other, &port));
-        let completions = Completions::new(std::iter::once(port.clone()).chain(others));
+        let completions = Completions::new(std::iter::once(port.clone()).chain(others), objects.ledger().clone());
         let template = LocalClient::new(port, lifecycle.watch(), objects.clone(), access.clone(), workers);
         Frontends { completions, lifecycle, objects, access, template, registered: Vec::new(), disconnects: 0 }
     }

@@ -22,6 +22,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
+/// A link's task yields after this many bytes. Frames, and the responses in them, take memory without a charge until the next flush.
+const TURN_BYTES_MAX: usize = 2 * limits::SOCKET_READ_BYTES_MAX;
+
 /// Serves a link until it closes or is replaced.
 pub(super) async fn serve_link(driver: SharedDriver, other: NodeIdentity, established: Established) {
     let Established { reader, connection, protocol } = established;
@@ -32,10 +35,14 @@ pub(super) async fn serve_link(driver: SharedDriver, other: NodeIdentity, establ
 
     let mut decoder = Decoder::default();
     let mut input = LinkInput::new(reader);
+    let mut turn_bytes = 0;
     while !connection.is_closed() {
         driver.borrow().apply_zone_delay(member, &mut input);
-        match submit_frames(&driver, &mut input, &mut decoder, &connection, link) {
-            Ok(true) => tokio::task::yield_now().await,
+        match submit_frames(&driver, &mut input, &mut decoder, &connection, link, &mut turn_bytes) {
+            Ok(true) => {
+                turn_bytes = 0;
+                tokio::task::yield_now().await;
+            }
             Ok(false) => {
                 if !input.read(&connection).await {
                     break;
@@ -75,13 +82,15 @@ enum LinkError {
     Decode(#[from] DecodeError),
 }
 
-/// Submits buffered messages, up to one connection's share of a batch. Returns true if there may be more.
+/// Submits buffered messages, up to one connection's share of a batch. Returns true if there may be more. `turn_bytes`
+/// counts the frames since the task last yielded.
 fn submit_frames(
     driver: &SharedDriver,
     input: &mut LinkInput,
     decoder: &mut Decoder,
     connection: &Connection,
     link: Link,
+    turn_bytes: &mut usize,
 ) -> Result<bool, LinkError> {
     let Link { member, generation, link_id } = link;
     let mut driver = driver.borrow_mut();
@@ -131,8 +140,8 @@ fn submit_frames(
             }
         }
 
-        // A batch is limited only in its number of messages, and holds all their frames until it runs.
-        if frame.bytes().len() > limits::SOCKET_READ_BYTES_MAX {
+        *turn_bytes += frame.bytes().len();
+        if *turn_bytes > TURN_BYTES_MAX {
             break;
         }
     }

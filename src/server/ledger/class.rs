@@ -31,6 +31,8 @@ pub(crate) enum Class {
     Pages,
     /// The frontends' reads and scans that are running in the peer.
     Reads,
+    /// The replies of other peers to such reads, whose size was not known at their start.
+    Forwarded,
     /// The replies to native clients, from the start of a read until they are sent.
     Native,
     /// The commands and replies of the sharded Redis port.
@@ -51,7 +53,7 @@ impl Class {
     /// Each class with its label in the metrics, its floor and its ceiling (parts), in the order of their declaration.
     ///
     /// The floors and the least pool add up to 3/16 of `--memory`, which is what the keys of a full peer leave.
-    pub(super) const TABLE: [(Class, &str, usize, usize); 17] = [
+    pub(super) const TABLE: [(Class, &str, usize, usize); 18] = [
         (Class::SmallRequests, "small_requests", 1, 8),
         (Class::Requests, "requests", 2, 16),
         (Class::Forms, "forms", 0, 8),
@@ -62,6 +64,7 @@ impl Class {
         (Class::Changes, "changes", 2, 16),
         (Class::Pages, "pages", 2, 16),
         (Class::Reads, "reads", 0, 4),
+        (Class::Forwarded, "forwarded", 0, 4),
         (Class::Native, "native", 2, 16),
         (Class::Redis, "redis", 2, 32),
         (Class::Serial, "serial", 2, 32),

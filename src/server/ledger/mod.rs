@@ -29,6 +29,8 @@ use tokio::time::{Instant, sleep, timeout};
 const SHORTAGE_DELAY: Duration = Duration::from_millis(250);
 /// An empty class admits a charge up to this size in any case, so that a request for one value always gets its turn (bytes).
 const ORDINARY_BYTES_MAX: usize = 4 * VALUE_BYTES_MAX;
+/// The pool leaves this much free memory to the charges that exceed their limits, of which each class may have one (bytes).
+const OVERDRAFT_BYTES: usize = 24 << 20;
 
 /// All sizes are in bytes.
 #[derive(Debug)]
@@ -146,7 +148,7 @@ impl Ledger {
 
     /// The largest response that a caller should make if it has the choice.
     pub(crate) fn response_bytes_max(&self) -> usize {
-        self.usual_pool.load(Relaxed)
+        self.usual_pool.load(Relaxed) / 4 * 3
     }
 
     /// The sum of all charges.
@@ -168,7 +170,7 @@ impl Ledger {
     /// If those have brought the process near its limit, the pool has its least size.
     pub(super) fn fit_pool(&self, free_bytes: usize, is_near_limit: bool) {
         let part = self.memory_bytes / PARTS;
-        let usual = (free_bytes / 3 / part.max(1)).clamp(POOL_PARTS_MIN, POOL_PARTS_MAX) * part;
+        let usual = (free_bytes.saturating_sub(OVERDRAFT_BYTES) / 3 / part.max(1)).clamp(POOL_PARTS_MIN, POOL_PARTS_MAX) * part;
         if usual != self.usual_pool.load(Relaxed) {
             self.usual_pool.store(usual, Relaxed);
         }
@@ -241,10 +243,10 @@ impl Ledger {
         self.waiting.load(SeqCst) > 0 && self.account(class).turn.try_lock().is_err()
     }
 
-    /// A charge may exceed the limit if it is alone in its class, or it could never be granted. Only one very large one does so.
+    /// A charge may exceed the limit if it is alone in its class, or it could never be granted. A very large one needs half of the pool.
     fn fits(&self, class: Class, bytes: usize, own: usize) -> bool {
-        let is_pool_overdrawn = || self.drawn().saturating_sub(own) > self.pool.load(Relaxed);
-        self.has_room(class, bytes) || (self.held(class) == own && (own + bytes <= ORDINARY_BYTES_MAX || !is_pool_overdrawn()))
+        let is_pool_half_free = || self.drawn().saturating_sub(own) <= self.pool.load(Relaxed) / 2;
+        self.has_room(class, bytes) || (self.held(class) == own && (own + bytes <= ORDINARY_BYTES_MAX || is_pool_half_free()))
     }
 
     #[inline]

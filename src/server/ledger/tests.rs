@@ -18,7 +18,7 @@ fn the_floors_and_the_least_pool_fit_beside_the_keys_of_a_full_peer() {
 
 #[test]
 fn a_class_that_takes_the_whole_pool_leaves_the_others_their_floors() {
-    for (free_mib, responses) in [(128, 32), (36, 14), (0, 8)] {
+    for (free_mib, responses) in [(128, 32), (60, 14), (0, 8)] {
         let ledger = Ledger::new(128 * MIB);
         ledger.fit_pool(free_mib * MIB, false);
         let held = [Class::Responses, Class::Requests, Class::Pages].map(|class| fill(&ledger, class, MIB));

@@ -111,7 +111,7 @@ async fn an_upload_from_an_object_needs_one_admission() {
 
 #[tokio::test]
 async fn streams_stay_within_their_limit_in_the_ledger() {
-    for (free_mib, limit_mib) in [(0, 16), (96, 36)] {
+    for (free_mib, limit_mib) in [(0, 16), (120, 36)] {
         let ledger = Ledger::new(256 << 20);
         ledger.fit_pool(free_mib << 20, false);
         let (budget, mut admitted) = (Budget::new(ledger.clone()), Vec::new());

@@ -3,7 +3,7 @@
 //! A call occupies one slot from its submission until its caller takes the response, and the caller's future holds only a ticket.
 //! Calls wait in lanes, each with its own concurrency limit. The port's *relay* task runs after the callers that are runnable: it
 //! collects their calls into one batch for the driver, and puts the driver's batch of completions into the slots. So the core's
-//! thread touches no slot, and takes the lock once per batch.
+//! thread takes the lock once per batch, and touches only the slots of large responses from other peers.
 
 mod congestion;
 mod query;
@@ -16,9 +16,10 @@ pub(crate) use ticket::ReadGate;
 pub(super) use ticket::Ticket;
 pub(super) use work::{Admitted, Batch, Completion, Work};
 
-use super::ledger::Charge;
+use super::ledger::{Charge, Ledger};
 use super::requester::{BatchRequesters, current_requester};
 use crate::abandonment::SharedRequester;
+use crate::limits::REPLY_BYTES_PER_COST;
 use crate::message::channel::SubscriberId;
 use crate::message::lock::LockId;
 use crate::vclock::{CheckedClock, CheckedTime};
@@ -31,7 +32,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, Waker};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
-use unsized_read::{DroppedValues, UnsizedRead, defer};
+use unsized_read::{DroppedValues, UnsizedRead, large_read};
 
 /// An empty port with more slots than this frees them, so that a burst does not hold memory for good.
 const IDLE_SLOTS_MAX: usize = 16_384;
@@ -212,7 +213,7 @@ impl Port {
         let progress = if state.is_closed || state.is_fenced {
             SlotProgress::Done(Completion::Rejected)
         } else if let Some(cost) = state.dropped.take_cost(&work) {
-            defer(frontend, work, cost)
+            SlotProgress::Deferred(large_read(frontend, work, cost))
         } else {
             SlotProgress::Queued(frontend, work, requester)
         };
@@ -309,6 +310,24 @@ impl Port {
     #[inline]
     pub(super) fn take_requester(&self, id: u64) -> Option<SharedRequester> {
         self.taken_requesters.lock().unwrap_or_else(PoisonError::into_inner).take(id)
+    }
+
+    /// Limits the large reads that run, and likewise the scans, by their bytes.
+    pub(super) fn limit_large_reads(&self, bytes_max: usize) {
+        let mut state = self.lock();
+        for LaneId(lane) in [LaneId::LARGE_READS, LaneId::LISTINGS] {
+            state.lanes[usize::from(lane)].running_max = (bytes_max / REPLY_BYTES_PER_COST).clamp(1, LARGE_READ_COST_MAX);
+        }
+    }
+
+    /// Takes the memory of the responses whose size was not known at their start, and drops those for which there is no room.
+    #[inline]
+    pub(super) fn charge_unsized(&self, completions: &mut [(u64, Completion)], ledger: &Arc<Ledger>) {
+        if self.forwards_reads.load(Ordering::Relaxed) {
+            for (id, completion) in completions.iter_mut().filter(|(_, completion)| completion.takes_memory()) {
+                self.lock().charge_unsized(*id, completion, ledger);
+            }
+        }
     }
 
     /// Ends running calls, and leaves the vector empty. Those that have already ended are ignored.
@@ -444,7 +463,7 @@ impl State {
     fn distribute_completions(&mut self, callers: &mut Vec<Waker>) {
         let mut completions = std::mem::take(&mut self.completions);
         for (id, completion) in completions.drain(..) {
-            let key = DefaultKey::from(KeyData::from_ffi(id.wrapping_sub(self.id_offset)));
+            let key = self.key_of(id);
             let Some(slot) = self.slots.get_mut(key) else { continue };
             let SlotProgress::Running(weight, sent) = slot.progress else { continue };
             if let Completion::Charged(charge) = completion {
@@ -475,6 +494,11 @@ impl State {
             }
         }
         self.completions = completions;
+    }
+
+    #[inline]
+    fn key_of(&self, id: u64) -> DefaultKey {
+        KeyData::from_ffi(id.wrapping_sub(self.id_offset)).into()
     }
 
     /// Queues a deferred call again. Requires: its caller's task is running.

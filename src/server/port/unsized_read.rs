@@ -1,14 +1,17 @@
 //! Reads of keys that this peer may not own. Their size shows only in their response, so the port keeps a copy of each call. If the
-//! caller has no room for a large response, the port drops it, and treats the call as if the driver had handed it back.
+//! ledger has no room for a large response when it arrives, or its caller has none later, the port drops it, and treats the call as
+//! if the driver had handed it back.
 
 use super::{Admitted, Completion, ReadGate, SlotProgress, State, Work};
 use crate::limits::REPLY_BYTES_PER_COST;
 use crate::message::values::BriefReply;
 use crate::message::{Found, Request};
 use crate::peer::{Call, Response};
+use crate::server::ledger::{Class, Ledger};
 use bytes::Bytes;
 use slotmap::DefaultKey;
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::task::Waker;
 
 /// Callers ask for a dropped value at once, unless they have gone. So few costs are forgotten at this limit.
@@ -55,6 +58,26 @@ impl DroppedValues {
         }
     }
 
+    /// `unfit_cost` is present if the response's large values have no room. Those of several reads are then left out. For any other
+    /// call, the cost is returned, and the whole call must be repeated.
+    fn drop_values(&mut self, read: &UnsizedRead, response: &mut Response, unfit_cost: Option<u32>) -> Option<u32> {
+        let (Call::Reads(keys), Response::Values(replies)) = (&read.call, response) else { return unfit_cost };
+        if keys.len() == 1 {
+            return unfit_cost;
+        }
+
+        for (key, reply) in keys.iter().zip(replies) {
+            if let Some(cost) = reply.reserved_cost().filter(|_| unfit_cost.is_some()) {
+                *reply = BriefReply::Large { key: key.clone(), cost: Some(cost) };
+            }
+            // The peer drops values too, while it collects the response.
+            if let BriefReply::Large { cost: Some(cost), .. } = reply {
+                self.insert(key, *cost);
+            }
+        }
+        None
+    }
+
     fn insert(&mut self, key: &[u8], cost: u32) {
         if self.0.len() >= DROPPED_VALUES_MAX {
             self.0.clear();
@@ -63,8 +86,38 @@ impl DroppedValues {
     }
 }
 
+impl Completion {
+    /// True for a charge, and for a response that is large enough to need one.
+    #[inline]
+    pub(super) fn takes_memory(&self) -> bool {
+        match self {
+            Completion::Response(response) => cost_of_response(response).is_some(),
+            completion => matches!(completion, Completion::Charged(_)),
+        }
+    }
+}
+
 impl State {
-    /// Drops the large values of a response that has just arrived, unless the gate has room for them.
+    /// Runs on the core's thread, since the relay may be too busy to keep up with the links.
+    pub(super) fn charge_unsized(&mut self, id: u64, completion: &mut Completion, ledger: &Arc<Ledger>) {
+        let key = self.key_of(id);
+        let Some(slot) = self.slots.get_mut(key) else { return };
+        let Completion::Response(response) = completion else {
+            // This peer owns the key, and has reserved the read.
+            slot.copy = None;
+            return;
+        };
+        let Some(read) = slot.copy.take() else { return };
+
+        let cost = cost_of_response(response);
+        slot.charge = cost.and_then(|cost| ledger.try_take(Class::Forwarded, REPLY_BYTES_PER_COST * cost as usize)).map(Box::new);
+        match self.dropped.drop_values(&read, response, cost.filter(|_| slot.charge.is_none())) {
+            Some(cost) => *completion = Completion::Deferred(large_read(read.frontend, Work::Call(Box::new(read.call)), cost)),
+            None => slot.copy = slot.charge.is_some().then_some(read),
+        }
+    }
+
+    /// Drops the large values of a response that its caller is about to take, unless the gate has room for them.
     pub(super) fn fit_response(&mut self, key: DefaultKey, gate: &dyn ReadGate, waker: &Waker) {
         let slot = &mut self.slots[key];
         let SlotProgress::Done(Completion::Response(response)) = &mut slot.progress else { return };
@@ -72,32 +125,18 @@ impl State {
 
         let unfit_cost =
             cost_of_response(response).filter(|cost| !gate.keeps_response(REPLY_BYTES_PER_COST * *cost as usize, waker));
-
-        match (&read.call, &mut **response) {
-            (Call::Reads(keys), Response::Values(replies)) if keys.len() > 1 => {
-                for (key, reply) in keys.iter().zip(replies) {
-                    if unfit_cost.is_some()
-                        && let Some(cost) = reply.reserved_cost()
-                    {
-                        *reply = BriefReply::Large { key: key.clone(), cost: Some(cost) };
-                    }
-                    // The peer drops values too, while it collects the response.
-                    if let BriefReply::Large { cost: Some(cost), .. } = reply {
-                        self.dropped.insert(key, *cost);
-                    }
-                }
-            }
-            _ if let Some(cost) = unfit_cost => slot.progress = defer(read.frontend, Work::Call(Box::new(read.call)), cost),
-            _ => {}
+        slot.charge = None;
+        if let Some(cost) = self.dropped.drop_values(&read, response, unfit_cost) {
+            slot.progress = SlotProgress::Deferred(large_read(read.frontend, Work::Call(Box::new(read.call)), cost));
         }
     }
 }
 
-/// The progress of a frontend's call that has turned out to be a large read.
-pub(super) fn defer(frontend: &'static str, work: Work, cost: u32) -> SlotProgress {
+/// A frontend's call that has turned out to be a large read.
+pub(super) fn large_read(frontend: &'static str, work: Work, cost: u32) -> Box<Admitted> {
     let work = if let Work::Call(call) = work { Work::LargeRead(call, cost) } else { work };
     // It gets its id when it is admitted.
-    SlotProgress::Deferred(Box::new(Admitted { id: 0, frontend, work }))
+    Box::new(Admitted { id: 0, frontend, work })
 }
 
 /// The cost of a response's large values, if it has any.
