@@ -329,7 +329,7 @@ pub mod appends {
 pub mod changes {
     pub use crate::coordinator::feed::*;
     pub use crate::message::changes::*;
-    pub use crate::ops::{FollowedPage, Follower};
+    pub use crate::ops::{CopiedPage, FeedBackend, FollowedPage, Follower, PartitionCopy};
     pub use crate::storage::changes::{ChangeLogs, KeyBudget};
     pub use crate::wire::extension::changes::*;
 }

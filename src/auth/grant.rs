@@ -175,6 +175,7 @@ impl<'a> Action<'a> {
         match subject {
             Subject::Key(key) => Action::Read(key),
             Subject::Prefix(prefix) => Action::Scan(prefix),
+            Subject::AllDatabases => Action::Unlimited(Rights::Read),
         }
     }
 

@@ -1141,6 +1141,12 @@ rules! {
     BookmarkIsCurrent("bookmark_is_current", "coordinator", Gate),
     /// A partition that no owner can continue is listed again, and its keys stay in the consumer's copy.
     PartialResetUnreported("partial_reset_unreported", "coordinator", Gate),
+    /// The copy of a partition ends once it has caught up, although a transaction of several keys has written meanwhile.
+    CopyClosesUnchecked("copy_closes_unchecked", "ops", Gate),
+    /// The copy of a partition never asks the proposer to hold its transactions.
+    CopyNeverHolds("copy_never_holds", "ops", Gate),
+    /// A proposer keeps its mark while another one runs transactions.
+    MarkIgnoresOtherProposers("mark_ignores_other_proposers", "consensus", Gate),
     /// The feed asks only the owners that serve reads during a ring change.
     FutureOwnersUnasked("future_owners_unasked", "peer", Gate),
     /// A request for changes waits although a notice has arrived during its comparison.

@@ -6,7 +6,7 @@ use super::routing::{Routed, Target};
 use crate::limits::REQUEST_DEADLINE_MS;
 use crate::message::changes::{ChangesReply, ChangesRequest, ChangesResult, Subject};
 use crate::message::{Failure, Reply, Request};
-use crate::ops::Follower;
+use crate::ops::{FeedBackend, Follower};
 use crate::system::wall_ms;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
@@ -22,10 +22,15 @@ impl Client {
     ///
     /// This machine's clock only schedules refreshes, and each reply corrects it. The peers decide what has expired.
     pub(crate) async fn next_changes(&self, follower: &Follower) -> Result<(ChangesReply, u64), Failure> {
-        let mut request = follower.next_request(wall_ms());
-        let timeout = wait_of(&request) + WORK_TIME;
-        let reply = self.route(&mut request, timeout).await?;
+        let reply = self.changes(follower.next_request(wall_ms())).await?;
         Ok((reply, wall_ms()))
+    }
+}
+
+impl FeedBackend for Client {
+    async fn changes(&self, mut request: ChangesRequest) -> ChangesResult {
+        let timeout = wait_of(&request) + WORK_TIME;
+        self.route(&mut request, timeout).await
     }
 }
 
@@ -33,7 +38,7 @@ impl Routed for ChangesRequest {
     type Output = ChangesReply;
 
     fn key(&self) -> Option<&[u8]> {
-        if let Subject::Key(key) = &self.subject { Some(key) } else { None }
+        if let Subject::Key(key) = &self.subject { Some(key) } else { self.partition_of.as_deref() }
     }
 
     async fn attempt(&mut self, client: &Client, target: Target<'_>, _: Instant) -> AttemptResult<Result<ChangesReply, Failure>> {

@@ -73,6 +73,7 @@ impl<'a> Current<'a> {
         let has_tag = |tags: &[ETag]| [false, true].into_iter().filter_map(|lww| self.etag(lww)).any(|tag| tags.contains(&tag));
 
         match condition {
+            Condition::Mark | Condition::MarkAndHold | Condition::MarkAndRelease => true,
             Condition::Matches(tags) => has_tag(tags),
             Condition::NoneMatches(tags) => !has_tag(tags),
             Condition::HasType(wanted) => self.value().map(ValueType::of) == Some(*wanted) && !self.is_sorted_set(),

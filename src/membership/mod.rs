@@ -39,6 +39,9 @@ pub const PROTOCOL_MIN: u16 = 9;
 const PROTOCOL_WHOLES: u16 = 10;
 /// The protocol from which an owner may name a partition's changes in several answers.
 const PROTOCOL_BOOKMARKS: u16 = 10;
+/// The protocol from which the change feed has snapshots, and proposers have marks.
+#[cfg(feature = "server")]
+const PROTOCOL_COPIES: u16 = 10;
 
 impl RingConfig {
     /// True if no member or directory can still belong to a release that merges whole values by field.
@@ -51,5 +54,11 @@ impl RingConfig {
     #[cfg(feature = "server")]
     pub(crate) fn has_bookmarks(&self) -> bool {
         self.protocol >= PROTOCOL_BOOKMARKS
+    }
+
+    /// True if every member can take part in a [copy of a partition](crate::ops::PartitionCopy).
+    #[cfg(feature = "server")]
+    pub(crate) fn has_copies(&self) -> bool {
+        self.protocol >= PROTOCOL_COPIES
     }
 }

@@ -1,19 +1,21 @@
 //! The change feed: a consumer's request and its page, and the messages with which a coordinator compares a cursor with the owners.
 
 use super::{Failure, Found, OperationId};
-use crate::ring::database::prefix_covers;
-use crate::ring::{PartitionId, partition_of};
+use crate::ring::database::{DATABASES_PREFIX, prefix_covers};
+use crate::ring::{PartitionId, partition_of, routing_key};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use smallvec::SmallVec;
 
-/// The keys of database 0 that a consumer follows.
+/// The keys that a consumer follows. Only one that takes snapshots may follow those of other databases than 0.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
 pub enum Subject {
     /// One key.
     Key(Bytes),
     /// All keys that start with this.
     Prefix(Bytes),
+    /// All keys of all databases.
+    AllDatabases,
 }
 
 /// A request for the page that follows a cursor.
@@ -31,12 +33,18 @@ pub struct ChangesRequest {
     pub refresh: Vec<Bytes>,
     /// True if the events have one value in place of siblings.
     pub last_writer_wins: bool,
-    /// True if no keys are to be listed. This field and the next follow the request in its frame, where protocol 9 ignores them.
+    /// True if no keys are to be listed. From here on, the fields follow the request in its frame, where protocol 9 ignores them.
     #[serde(skip)]
     pub from_now: bool,
     /// True if the consumer understands [`ChangesReply::PartialReset`].
     #[serde(skip)]
     pub takes_partial_resets: bool,
+    /// True if the value of each event is the key's encoded [`KeySnapshot`](super::KeySnapshot).
+    #[serde(skip)]
+    pub takes_snapshots: bool,
+    /// If present, a new cursor covers only the partition of this key.
+    #[serde(skip)]
+    pub partition_of: Option<Bytes>,
 }
 
 /// The response to a [`ChangesRequest`].
@@ -175,17 +183,30 @@ impl PartialReset {
 }
 
 impl Subject {
-    /// The key or the prefix.
+    /// The key or the prefix. All databases have a name that is neither.
     pub fn as_bytes(&self) -> &Bytes {
-        let (Subject::Key(bytes) | Subject::Prefix(bytes)) = self;
-        bytes
+        static ALL_DATABASES: Bytes = Bytes::from_static(DATABASES_PREFIX);
+        match self {
+            Subject::Key(bytes) | Subject::Prefix(bytes) => bytes,
+            Subject::AllDatabases => &ALL_DATABASES,
+        }
     }
 
     /// True if a key is one of those followed.
     pub fn covers(&self, key: &[u8]) -> bool {
         match self {
             Subject::Key(own) => own == key,
-            Subject::Prefix(prefix) => prefix_covers(prefix, key) && !super::is_reserved_name(key),
+            Subject::Prefix(prefix) => prefix_covers(prefix, key) && !super::is_internal_key(key),
+            Subject::AllDatabases => !super::is_internal_key(key),
+        }
+    }
+
+    /// True if its keys share a partition, as those under a prefix with a complete hash tag do.
+    pub(crate) fn has_one_partition(&self) -> bool {
+        match self {
+            Subject::Key(_) => true,
+            Subject::Prefix(prefix) => routing_key(prefix) != super::key_name(prefix),
+            Subject::AllDatabases => false,
         }
     }
 }

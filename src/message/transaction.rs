@@ -76,6 +76,16 @@ pub enum Condition {
     DigestDiffers(u128),
     /// There is a value of this type. A sorted set of the Redis frontend has none of them.
     HasType(ValueType),
+    /// Always true. The result's number is the *mark* of the key's partition, which changes whenever a transaction of several keys
+    /// writes there. It must be the only condition of a transaction that writes nothing.
+    #[doc(hidden)]
+    Mark,
+    /// Like `Mark`. It also asks that the partition's other transactions wait, for a moment at most.
+    #[doc(hidden)]
+    MarkAndHold,
+    /// Like `Mark`. It also ends that request.
+    #[doc(hidden)]
+    MarkAndRelease,
 }
 
 /// The types that [`Condition::HasType`] tells apart.

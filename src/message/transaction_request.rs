@@ -118,6 +118,18 @@ impl TransactionRequest {
         self.steps.iter().all(|step| matches!(step.write, Some(StepWrite::Restore(..))) && step.conditions.is_empty())
     }
 
+    /// True if it names several keys that users see, and these depend on each other.
+    pub(crate) fn joins_keys(&self) -> bool {
+        let mut keys = self.keys().filter(|key| !is_internal_key(key));
+        keys.next().is_some_and(|first| keys.any(|other| other != first)) && !self.is_bulk_restore() && !self.is_eviction()
+    }
+
+    /// Its condition that reads a [mark](Condition::Mark), if it has one.
+    pub(crate) fn mark(&self) -> Option<&Condition> {
+        let mut conditions = self.steps.iter().flat_map(|step| &step.conditions);
+        conditions.find(|condition| matches!(condition, Condition::Mark | Condition::MarkAndHold | Condition::MarkAndRelease))
+    }
+
     /// True if it only evicts keys, none of which depends on another.
     pub(crate) fn is_eviction(&self) -> bool {
         self.steps.iter().all(|step| matches!(step.write, Some(StepWrite::Evict)) && step.conditions.is_empty())

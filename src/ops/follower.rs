@@ -1,12 +1,19 @@
 //! A consumer of the change feed: its cursor, and the times at which the values of its copy expire.
 
+use super::Backend;
 use crate::broken::{mutant, unless_mutant};
 use crate::limits::{CHANGES_KEY_BYTES_MAX, CHANGES_PAGE_KEYS_MAX, CHANGES_WAIT_MS};
 use crate::message::Found;
-use crate::message::changes::{ChangesPage, ChangesReply, ChangesRequest, PartialReset, Subject};
+use crate::message::changes::{ChangesPage, ChangesReply, ChangesRequest, ChangesResult, PartialReset, Subject};
 use crate::vclock::ExpiresAt;
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
+
+/// A backend that serves the change feed.
+pub trait FeedBackend: Backend {
+    /// Requests a page. That has no effect, and so may be repeated.
+    fn changes(&self, request: ChangesRequest) -> impl Future<Output = ChangesResult>;
+}
 
 /// Builds requests, and turns their replies into pages for which one loop is right: apply the page, and then save its cursor.
 #[derive(Clone, Debug)]
@@ -45,6 +52,8 @@ impl Follower {
             last_writer_wins: false,
             from_now: false,
             takes_partial_resets: false,
+            takes_snapshots: false,
+            partition_of: None,
         };
         Follower { request, due_ms: BTreeMap::new(), by_time: BTreeSet::new(), offset_ms: 0 }
     }

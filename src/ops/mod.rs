@@ -18,6 +18,8 @@ mod increment;
 pub(crate) mod journal;
 #[cfg(feature = "server")]
 pub(crate) mod libraries;
+#[cfg(feature = "server")]
+mod partition_copy;
 pub(crate) mod patch;
 mod prefix_delete;
 mod range;
@@ -45,7 +47,9 @@ pub(crate) use crate::backend::{Retry, invalid, is_transient, unexpected, unexpe
 pub(crate) use crate::message::Part;
 pub use crate::message::plain_write::Change;
 pub use filter::{Comparison, Filter, FilterError};
-pub use follower::{FollowedPage, Follower};
+pub use follower::{FeedBackend, FollowedPage, Follower};
+#[cfg(feature = "server")]
+pub use partition_copy::{CopiedPage, PartitionCopy};
 pub use prefix_delete::{DeletedPage, PrefixDelete};
 pub use range::Range;
 pub(crate) use read::{Consistency, check_no_object, explain};

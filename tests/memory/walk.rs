@@ -121,6 +121,8 @@ async fn feed_requests(cluster: &Cluster) -> (Value, Vec<u8>) {
         last_writer_wins: false,
         from_now: false,
         takes_partial_resets: false,
+        takes_snapshots: false,
+        partition_of: None,
     };
     let (mut raw, _) = crate::negotiation::client(&cluster.peers[0]).await;
     raw.send(&frame(|out| encode_changes_request(1, &request, out))).await;

@@ -71,6 +71,7 @@ pub fn gaps(summary: &Summary) -> Vec<String> {
         ("renewal of a session", stats.renewals),
         ("scan with a filter", stats.filtered_scans),
         ("delete of a prefix", stats.prefix_deletes),
+        ("copy of a partition", stats.closed_copies),
         ("event of the change feed", stats.feed_events),
         ("reset of a consumer", stats.feed_resets),
         ("peer that steps back", stats.step_backs),

@@ -5,6 +5,7 @@ mod appends;
 mod changes;
 mod channels;
 mod clocks;
+mod copies;
 pub mod directed;
 mod distant_locks;
 mod duplicates;

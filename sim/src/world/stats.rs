@@ -115,6 +115,8 @@ pub struct Stats {
     pub filtered_scans: u64,
     /// Completed deletes of a prefix.
     pub prefix_deletes: u64,
+    /// Copies of a partition that have closed.
+    pub closed_copies: u64,
     /// Replies to consumers of the change feed.
     pub feed_pages: u64,
     /// The events in them.

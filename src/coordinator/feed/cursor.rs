@@ -34,6 +34,11 @@ impl Cursor {
         Cursor { first_partition, positions, turn: 0, compared_ms: 0, round_ms: 0, has_backlog: false }
     }
 
+    /// True if it has a position in this partition.
+    pub fn covers(&self, partition: PartitionId) -> bool {
+        self.index_of(partition).is_some()
+    }
+
     /// The keys that the next page may deliver.
     pub fn announced(&self) -> impl Iterator<Item = (PartitionId, &Bytes)> {
         let positions = self.positions.iter().enumerate();

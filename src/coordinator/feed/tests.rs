@@ -33,6 +33,8 @@ fn request(from_now: bool) -> ChangesRequest {
         last_writer_wins: false,
         from_now,
         takes_partial_resets: false,
+        takes_snapshots: false,
+        partition_of: None,
     }
 }
 

@@ -144,6 +144,8 @@ fn parse_request(body: &[u8], last_writer_wins: bool) -> Result<ChangesRequest, 
         last_writer_wins,
         from_now: from_now.unwrap_or_default(),
         takes_partial_resets: false,
+        takes_snapshots: false,
+        partition_of: None,
     })
 }
 

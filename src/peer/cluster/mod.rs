@@ -114,6 +114,14 @@ impl Cluster {
         Err(Failure::new(FailureKind::Overloaded, message))
     }
 
+    /// Fails unless all members understand the requests with which a backup copies a partition.
+    pub fn check_copies(&self) -> Result<(), Failure> {
+        if self.topology().is_some_and(|topology| topology.config().has_copies()) {
+            return Ok(());
+        }
+        Err(Failure::new(FailureKind::BadRequest, "the cluster's protocol is too old for this; run `henge cluster upgrade`"))
+    }
+
     pub fn config(&self) -> &PeerConfig {
         &self.config
     }

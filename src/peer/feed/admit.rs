@@ -3,14 +3,13 @@
 use crate::coordinator::feed::{Cursor, CursorKey};
 use crate::limits::{CHANGES_KEY_BYTES_MAX, CHANGES_PAGE_KEYS_MAX, CHANGES_WAIT_MS_MAX, CURSOR_BYTES_MAX, KEY_BYTES_MAX};
 use crate::message::changes::{ChangesRequest, Subject};
-use crate::message::{Failure, FailureKind, is_reserved_name, key_name};
+use crate::message::{Failure, FailureKind, is_internal_key, is_reserved_name};
 use crate::peer::cluster::Cluster;
-use crate::ring::routing_key;
 use bytes::Bytes;
 use std::ops::Range;
 
 pub(super) fn check_request(request: &ChangesRequest) -> Result<(), Failure> {
-    check_subject(&request.subject)?;
+    check_subject(&request.subject, request.takes_snapshots)?;
     if !(1..=CHANGES_PAGE_KEYS_MAX).contains(&(request.limit as usize)) {
         return Err(bad_request(format!("the limit must be 1 to {CHANGES_PAGE_KEYS_MAX} events, got {}", request.limit)));
     }
@@ -19,6 +18,10 @@ pub(super) fn check_request(request: &ChangesRequest) -> Result<(), Failure> {
     }
     if request.cursor.len() > CURSOR_BYTES_MAX {
         return Err(bad_request(format!("a cursor has at most {CURSOR_BYTES_MAX} bytes")));
+    }
+
+    if request.partition_of.as_ref().is_some_and(|key| key.len() > KEY_BYTES_MAX) {
+        return Err(bad_request(format!("a key must be at most {KEY_BYTES_MAX} bytes")));
     }
 
     let refresh = &request.refresh;
@@ -34,7 +37,7 @@ pub(super) fn check_request(request: &ChangesRequest) -> Result<(), Failure> {
     Ok(())
 }
 
-fn check_subject(subject: &Subject) -> Result<(), Failure> {
+fn check_subject(subject: &Subject, takes_snapshots: bool) -> Result<(), Failure> {
     let name = subject.as_bytes();
     if name.len() > KEY_BYTES_MAX {
         let message = format!("a key or prefix must be at most {KEY_BYTES_MAX} bytes, got {}", name.len());
@@ -43,7 +46,8 @@ fn check_subject(subject: &Subject) -> Result<(), Failure> {
     if matches!(subject, Subject::Key(key) if key.is_empty()) {
         return Err(bad_request("a key must not be empty"));
     }
-    if is_reserved_name(name) {
+    let is_of_other_databases = *subject == Subject::AllDatabases || !is_internal_key(name);
+    if is_reserved_name(name) && !(takes_snapshots && is_of_other_databases) {
         return Err(bad_request("only the keys of database 0 can be followed, and this name is reserved"));
     }
     Ok(())
@@ -51,19 +55,27 @@ fn check_subject(subject: &Subject) -> Result<(), Failure> {
 
 /// Requires: the cluster is formed.
 pub(super) fn open_cursor(cluster: &Cluster, key: &CursorKey, request: &ChangesRequest) -> Result<Cursor, Failure> {
-    if request.cursor.is_empty() {
-        return Ok(Cursor::start(partitions_of(cluster, &request.subject)));
+    if request.takes_snapshots {
+        cluster.check_copies()?;
     }
-    key.open(&request.cursor, &request.subject).map_err(|error| bad_request(error.to_string()))
+
+    let cursor = if request.cursor.is_empty() {
+        Cursor::start(partitions_of(cluster, request))
+    } else {
+        key.open(&request.cursor, &request.subject).map_err(|error| bad_request(error.to_string()))?
+    };
+    if !request.refresh.iter().all(|key| cursor.covers(cluster.partition_of(key))) {
+        return Err(bad_request("a key to refresh is not in the partition that the request follows"));
+    }
+    Ok(cursor)
 }
 
-/// All keys under a prefix with a complete hash tag share a partition.
-fn partitions_of(cluster: &Cluster, subject: &Subject) -> Range<u16> {
-    if matches!(subject, Subject::Prefix(prefix) if routing_key(prefix) == key_name(prefix)) {
-        return 0..cluster.partition_count() as u16;
+fn partitions_of(cluster: &Cluster, ChangesRequest { subject, partition_of, .. }: &ChangesRequest) -> Range<u16> {
+    let key = if subject.has_one_partition() { Some(subject.as_bytes()) } else { partition_of.as_ref() };
+    match key.map(|key| cluster.partition_of(key).0) {
+        Some(partition) => partition..partition + 1,
+        None => 0..cluster.partition_count() as u16,
     }
-    let partition = cluster.partition_of(subject.as_bytes()).0;
-    partition..partition + 1
 }
 
 fn bad_request(message: impl Into<String>) -> Failure {

@@ -98,10 +98,11 @@ impl FeedCall {
     }
 
     pub fn bytes(&self) -> usize {
-        let ChangesRequest { subject, cursor, refresh, .. } = &self.request;
+        let ChangesRequest { subject, cursor, refresh, partition_of, .. } = &self.request;
         CALL_BYTES
             + subject.as_bytes().len()
             + cursor.len()
+            + partition_of.as_ref().map_or(0, Bytes::len)
             + refresh.iter().map(|key| size_of::<Bytes>() + key.len()).sum::<usize>()
     }
 
@@ -145,7 +146,7 @@ impl FeedCall {
     pub fn deliver(&mut self, cx: &mut Cx<'_>, services: &mut Services<'_>) -> Ending {
         let Stage::Delivering(delivery) = &mut self.stage else { return None };
         while let Some(key) = delivery.next_read(cx.cluster, services.replica, cx.now.monotonic_ms) {
-            services.requests.read_for_feed(cx, services.replica, self.id, key, self.request.last_writer_wins);
+            services.requests.read_for_feed(cx, services.replica, self.id, key, &self.request);
         }
         if delivery.is_reading() {
             return None;

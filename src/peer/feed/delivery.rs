@@ -54,9 +54,11 @@ impl Delivery {
     /// The next key to read, if the page is likely to have room for it.
     pub fn next_read(&mut self, cluster: &Cluster, replica: &mut Replica, monotonic_ms: u64) -> Option<Bytes> {
         let fitting = PAGE_BYTES.saturating_sub(self.bytes).div_ceil(self.largest_bytes).min(self.limit - self.events.len());
+        if self.in_flight >= fitting.min(BATCH_IN_FLIGHT_MAX) || self.bytes() >= PAGE_BYTES || monotonic_ms >= self.due_ms {
+            return None;
+        }
         // Only an owner knows the sizes. Elsewhere the window grows with each result, and the owners pace their large values.
-        let window = fitting.min(1 + self.events.len()).min(BATCH_IN_FLIGHT_MAX);
-        if self.in_flight >= window || self.bytes() >= PAGE_BYTES || monotonic_ms >= self.due_ms {
+        if self.in_flight > self.events.len() && !cluster.is_owner(cluster.partition_of(self.unread.front()?)) {
             return None;
         }
 

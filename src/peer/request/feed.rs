@@ -2,10 +2,11 @@
 
 use super::Requests;
 use super::admit::{check_clock, deadline, unconfirmed};
-use super::operation::{ReadParams, ReplyTo};
+use super::operation::{ReadParams, ReplyOptions, ReplyTo};
 use super::read_mode::ReadMode;
 use crate::broken::{mutant, unless_mutant};
-use crate::coordinator::{Merged, Target, read_reply};
+use crate::coordinator::{Merged, Target, read_reply, snapshot_reply};
+use crate::message::changes::ChangesRequest;
 use crate::message::{Failure, Found, Reply};
 use crate::peer::env::Cx;
 use crate::peer::outgoing::{FeedId, FeedRead, FeedValue};
@@ -27,7 +28,7 @@ impl Requests {
     }
 
     /// Starts a strict majority read. One [`FeedRead`] follows.
-    pub fn read_for_feed(&mut self, cx: &mut Cx<'_>, replica: &mut Replica, feed: FeedId, key: Bytes, last_writer_wins: bool) {
+    pub fn read_for_feed(&mut self, cx: &mut Cx<'_>, replica: &mut Replica, feed: FeedId, key: Bytes, request: &ChangesRequest) {
         let partition = cx.cluster.partition_of(&key);
         let params = ReadParams {
             id: cx.next_operation_id(),
@@ -39,8 +40,8 @@ impl Requests {
             is_strict: true,
             must_see: None,
             path: Path::ROOT,
-            mode: ReadMode::Value,
-            last_writer_wins,
+            mode: if request.takes_snapshots { ReadMode::Snapshot { bytes_max: u32::MAX } } else { ReadMode::Value },
+            last_writer_wins: request.last_writer_wins,
             wants_context: true,
             precedes_write: false,
         };
@@ -48,7 +49,14 @@ impl Requests {
     }
 }
 
-pub(super) fn finish_feed_read(cx: &mut Cx<'_>, replica: &Replica, feed: FeedId, key: &Bytes, merged: &Merged, lww: bool) {
+pub(super) fn finish_feed_read(
+    cx: &mut Cx<'_>,
+    replica: &Replica,
+    feed: FeedId,
+    key: &Bytes,
+    merged: &Merged,
+    options: &ReplyOptions,
+) {
     // Expiry changes no hash, so a live value that a fast clock has hidden would never be delivered.
     let expiries = merged.entry.expiries();
     let hides_values = merged.entry.live().iter().any(|version| expiries.has_expired(version, cx.now.wall_ms));
@@ -56,13 +64,20 @@ pub(super) fn finish_feed_read(cx: &mut Cx<'_>, replica: &Replica, feed: FeedId,
         return cx.outgoing.feed_reads.push(FeedRead { feed, value: None });
     }
 
-    let target = Target::Path(&Path::ROOT, Some(cx.cluster.signing_keys()));
-    let found = match read_reply(merged, key, target, cx.now.wall_ms, lww) {
-        Reply::Found(found) => Some(with_first_expiry(found, &merged.entry, cx.now.wall_ms)),
-        _ => None,
+    let wall_ms = cx.now.wall_ms;
+    let found = if let ReadMode::Snapshot { bytes_max } = options.mode {
+        found_in(snapshot_reply(merged, wall_ms, bytes_max).reporting_clients(cx.stats.has_clients(cx.now)))
+    } else {
+        let target = Target::Path(&Path::ROOT, Some(cx.cluster.signing_keys()));
+        let found = found_in(read_reply(merged, key, target, wall_ms, options.last_writer_wins));
+        found.map(|found| with_first_expiry(found, &merged.entry, wall_ms))
     };
     let value = FeedValue { key: key.clone(), found, hashes: replica.store().hashes_of(key, &merged.entry) };
     cx.outgoing.feed_reads.push(FeedRead { feed, value: Some(value) });
+}
+
+fn found_in(reply: Reply) -> Option<Found> {
+    if let Reply::Found(found) = reply { Some(found) } else { None }
 }
 
 /// The ETag also changes when a version ends that the value does not show, such as an equal sibling or a former deadline.

@@ -193,7 +193,7 @@ impl Requests {
                 let is_visible = everything.any_visible(&merged.entry);
                 self.on_scan_key(cx, scan, read.key(), is_visible);
             }
-            ReplyTo::Feed(feed) => finish_feed_read(cx, replica, feed, read.key(), merged, options.last_writer_wins),
+            ReplyTo::Feed(feed) => finish_feed_read(cx, replica, feed, read.key(), merged, options),
             ReplyTo::Write(write) => {
                 self.resume_unless_abandoned(cx, replica, cx.cluster.partition_of(read.key()), read.key().clone(), write);
             }

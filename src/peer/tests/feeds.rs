@@ -24,6 +24,8 @@ fn requests_whose_client_has_left_make_room_at_once() {
         last_writer_wins: false,
         from_now: false,
         takes_partial_resets: false,
+        takes_snapshots: false,
+        partition_of: None,
     };
 
     // The batch never ends, so no request runs.

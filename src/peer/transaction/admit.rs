@@ -49,6 +49,13 @@ pub(super) fn validate(
         }
     }
 
+    if transaction.mark().is_some() {
+        cluster.check_copies()?;
+        if count > 1 || first.conditions.len() > 1 || first.write.is_some() {
+            return Err(Failure::new(FailureKind::BadRequest, "a transaction that reads a mark must do nothing else"));
+        }
+    }
+
     cluster.check_upgraded()?;
     if in_flight.is_overloaded() {
         let message = format!("{} has too many transactions in flight: try again shortly", cluster.config().name);

@@ -9,6 +9,7 @@ mod admit;
 mod commit;
 mod in_flight;
 mod locking;
+mod marks;
 mod peeks;
 mod queue;
 mod read;
@@ -80,6 +81,9 @@ impl Transactions {
         lock: Option<LockNeed>,
     ) {
         cx.stats.count_transaction();
+        if transaction.mark().is_some() {
+            cx.stats.count_backup_read();
+        }
         // The driver logs the request under this id.
         cx.next_operation_id();
 

@@ -82,6 +82,16 @@ impl CallQueue {
         &self.reading
     }
 
+    /// Like [`CallQueue::begin_read`], but selects only the oldest reading of the mark.
+    pub fn begin_held_read(&mut self) -> &[PendingCall] {
+        while let Some(call) = self.reading.pop() {
+            self.waiting.push_front(call);
+        }
+        let oldest = self.waiting.iter().position(|call| call.transaction.mark().is_some());
+        self.reading.extend(oldest.and_then(|index| self.waiting.remove(index)));
+        &self.reading
+    }
+
     /// Ends the calls whose read has failed. If some need space, the others get another try without them.
     pub fn fail_read(&mut self, cx: &mut Cx<'_>, in_flight: &mut InFlight, reason: &str) {
         let adds_data = self.reading.iter().any(|call| call.transaction.adds_data());
@@ -120,6 +130,11 @@ impl CallQueue {
         }
         self.reading.extend(calls);
         refused
+    }
+
+    /// The evaluated transactions, with their replies.
+    pub fn evaluated_mut(&mut self) -> impl Iterator<Item = (&TransactionRequest, &mut TransactionResult)> {
+        self.evaluated.iter_mut().map(|(call, reply)| (&call.transaction, reply))
     }
 
     /// Sends the replies of the evaluated calls.

@@ -3,18 +3,21 @@
 use super::{ExtensionError, ExtensionKind, check_elements, decode, decode_body, encode, encode_body};
 use crate::message::changes::{ChangesRequest, ChangesResult, FeedMessage};
 use crate::wire::{Frame, WireError};
-use bytes::BytesMut;
+use bytes::{Bytes, BytesMut};
 
 /// Appends a request to a send buffer. The reply echoes `id`.
 ///
 /// # Errors
 /// `FrameTooLarge`; the buffer's contents are unchanged.
 pub fn encode_changes_request(id: u64, request: &ChangesRequest, out: &mut BytesMut) -> Result<(), WireError> {
-    match (request.from_now, request.takes_partial_resets) {
-        (false, false) => encode(ExtensionKind::ChangesRequest, id, request, out),
-        (from_now, takes_partial_resets) => {
-            encode_body(ExtensionKind::ChangesRequest, id, &(request, from_now, takes_partial_resets), out)
-        }
+    let ChangesRequest { from_now, takes_partial_resets, takes_snapshots, partition_of, .. } = request;
+    let kind = ExtensionKind::ChangesRequest;
+    if *takes_snapshots || partition_of.is_some() {
+        encode_body(kind, id, &(request, from_now, takes_partial_resets, takes_snapshots, partition_of), out)
+    } else if *from_now || *takes_partial_resets {
+        encode_body(kind, id, &(request, from_now, takes_partial_resets), out)
+    } else {
+        encode(kind, id, request, out)
     }
 }
 
@@ -24,11 +27,18 @@ pub fn encode_changes_request(id: u64, request: &ChangesRequest, out: &mut Bytes
 /// If the frame has another kind, or is oversized or malformed.
 pub fn decode_changes_request(frame: &Frame) -> Result<ChangesRequest, ExtensionError> {
     #[derive(serde::Deserialize)]
-    struct Body(ChangesRequest, #[serde(default)] bool, #[serde(default)] bool);
+    struct Body(
+        ChangesRequest,
+        #[serde(default)] bool,
+        #[serde(default)] bool,
+        #[serde(default)] bool,
+        #[serde(default)] Option<Bytes>,
+    );
 
     check_elements(ExtensionKind::ChangesRequest, frame)?;
-    let Body(request, from_now, takes_partial_resets) = decode_body(ExtensionKind::ChangesRequest, frame)?;
-    Ok(ChangesRequest { from_now, takes_partial_resets, ..request })
+    let Body(request, from_now, takes_partial_resets, takes_snapshots, partition_of) =
+        decode_body(ExtensionKind::ChangesRequest, frame)?;
+    Ok(ChangesRequest { from_now, takes_partial_resets, takes_snapshots, partition_of, ..request })
 }
 
 /// Appends the reply to request `id` to a send buffer.
@@ -84,6 +94,8 @@ mod tests {
             last_writer_wins: true,
             from_now: false,
             takes_partial_resets: false,
+            takes_snapshots: false,
+            partition_of: None,
         };
         let [of_key, of_prefix] = [Subject::Key("k".into()), Subject::Prefix("k".into())].map(request);
         let samples = [of_key, of_prefix.clone(), ChangesRequest { takes_partial_resets: true, ..of_prefix }];

@@ -7,8 +7,8 @@ use super::{
 };
 use crate::model;
 use crate::scenarios::{
-    abandonment, channels, clocks, distant_locks, duplicates, eviction, extensions, failover, fairness, frontends, handovers,
-    installs, isolation, late_forwards, lifetimes, links, objects, ordering, prior_reads, redis, replica_repair,
+    abandonment, channels, clocks, copies, distant_locks, duplicates, eviction, extensions, failover, fairness, frontends,
+    handovers, installs, isolation, late_forwards, lifetimes, links, objects, ordering, prior_reads, redis, replica_repair,
     replication_factor, restarts, rewrites, ring_changes, s3, scale, scarce_memory, serial, serial_memory, serial_outages,
     shared_rounds, sites, transactions, upgrades,
 };
@@ -1354,6 +1354,16 @@ pub const DIRECTED: &[Directed] = &[
         name: "a listing outlasts the change logs and a rolling restart",
         run: model::feed::listing::run,
         detects: &[Rule::ListedPartitionsWait, Rule::BookmarkIsCurrent],
+    },
+    Directed {
+        name: "a partition is copied beside transactions that never pause",
+        run: copies::transactions_never_pause,
+        detects: &[Rule::CopyClosesUnchecked, Rule::CopyNeverHolds],
+    },
+    Directed {
+        name: "a rival proposer writes while a partition is copied",
+        run: copies::rival_writes_between_two_marks,
+        detects: &[Rule::MarkIgnoresOtherProposers],
     },
     Directed { name: "peers restart in turn beside consumers", run: changes::peers_restart_in_turn, detects: &[] },
     Directed { name: "the members change beside consumers", run: changes::members_change, detects: &[] },

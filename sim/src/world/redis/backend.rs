@@ -9,6 +9,7 @@ use bytes::Bytes;
 use henge::message::Failure;
 use henge::unstable::abandonment::SharedRequester;
 use henge::unstable::auth::Action;
+use henge::unstable::changes::{ChangesRequest, ChangesResult, FeedBackend};
 use henge::unstable::message::{
     BriefReply, ChannelCall, ChannelReply, LockId, LockNeed, LockRequest, LockedCall, Manifest, Reply, Request, TransactionRequest,
     TransactionResult, UpdateCall, UpdateReply,
@@ -125,6 +126,13 @@ impl Backend for Frontend {
 
     fn runtime(&self) -> &Frontend {
         self
+    }
+}
+
+impl FeedBackend for Frontend {
+    async fn changes(&self, request: ChangesRequest) -> ChangesResult {
+        self.delay().await;
+        self.task.call_locally(Call::Changes(Box::new(request))).await.into_changes()
     }
 }
 

@@ -1,11 +1,13 @@
 //! The Redis workload, which runs the real commands of `henge`'s operations layer as tasks in the simulated peers.
-//! Some of its clients also use the layer's compare-and-swap, patches, scans, increments, renewals and range operations.
+//! Some of its clients also use the layer's compare-and-swap, patches, scans, increments, renewals, range operations and
+//! copies of a partition.
 
 mod additions;
 mod atomic;
 mod backend;
 mod channels;
 mod connection;
+pub(crate) mod copies;
 mod disturbances;
 mod expiry;
 mod idioms;
@@ -78,6 +80,8 @@ pub(super) struct Redis {
     numbers: Vec<Rc<Number>>,
     sessions: Vec<Rc<SessionKey>>,
     tenants: Vec<DeletedTenant>,
+    /// True once a transaction of the regrouping clients has been acknowledged.
+    has_group: bool,
     models: Vec<Model>,
     /// The model of each expiry client's current key.
     current_models: BTreeMap<usize, usize>,
@@ -96,6 +100,10 @@ enum Role {
     Incrementing,
     Renewing,
     Ranging,
+    /// Rewrites a group of keys in one transaction.
+    Regrouping,
+    /// Copies that group's partition, as a backup does.
+    Copying,
 }
 
 fn violation(key: &str, result: Result<(), String>) -> Option<Violation> {
@@ -126,6 +134,8 @@ impl World {
             (Role::Incrementing, if self.plan.has_native_values && plan.adding_clients > 0 { 3 } else { 0 }),
             (Role::Renewing, if self.plan.has_native_values && self.has_lasting_ttls() { plan.adding_clients } else { 0 }),
             (Role::Ranging, u64::from(self.plan.has_native_values && plan.adding_clients > 0)),
+            (Role::Regrouping, if self.plan.has_native_values { 2 } else { 0 }),
+            (Role::Copying, u64::from(self.plan.has_native_values)),
         ];
         for role in counts.into_iter().flat_map(|(role, count)| (0..count).map(move |_| role)) {
             if let Some(injection) = self.schedule.next_injection(Kind::Client) {
@@ -150,7 +160,8 @@ impl World {
             Role::Atomic | Role::Adding | Role::Idioms | Role::Incrementing | Role::Renewing => {
                 plan.period - self.time % plan.period + rng.log_uniform(1, JITTER_MAX)
             }
-            Role::Ranging => rng.log_uniform(plan.period, 4 * plan.period),
+            Role::Ranging | Role::Copying => rng.log_uniform(plan.period, 4 * plan.period),
+            Role::Regrouping => rng.log_uniform(PAUSE_MIN, 2 * plan.period),
             Role::Expiry => rng.log_uniform(PAUSE_MIN, 3 * plan.period),
             Role::Channels => rng.log_uniform(PAUSE_MIN, 2 * plan.period),
             Role::Racing => {
@@ -187,6 +198,8 @@ impl World {
             Role::Incrementing => self.start_increment(node, rng, on_end),
             Role::Renewing => self.start_renewal(node, rng, on_end),
             Role::Ranging => self.start_tenant(node, rng, on_end),
+            Role::Regrouping => self.start_regrouping(node, rng, on_end),
+            Role::Copying => self.start_copy(node, rng, on_end),
         }
     }
 

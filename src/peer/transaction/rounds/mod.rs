@@ -6,6 +6,7 @@ use super::acceptor::vote;
 use super::admit::{describe_missing, has_quorum};
 use super::commit::Commit;
 use super::in_flight::InFlight;
+use super::marks::Marks;
 use super::queue::CallQueue;
 use super::read::{QuorumRead, TOO_FEW_VOTERS};
 use crate::broken::{invariant, mutant, unless_mutant};
@@ -94,6 +95,7 @@ pub(super) struct Rounds {
     /// The receipts of this peer's last batch, and their encoding there. They are kept only while rounds follow each other.
     receipts: Option<(Bytes, Receipts)>,
     calls: CallQueue,
+    marks: Marks,
     barrier: Barrier,
     read: Option<QuorumRead>,
     /// The running commit, which after an append may cover only the batch's first deltas.
@@ -121,6 +123,7 @@ impl Rounds {
             proposer: Proposer::new(store.member(), store.actor()),
             receipts: None,
             calls: CallQueue::default(),
+            marks: Marks::default(),
             barrier: Barrier::None,
             read: None,
             commit: None,
@@ -181,6 +184,7 @@ impl Rounds {
         self.commit_due_ms = 0;
         self.has_room = false;
         self.checked_heads.clear();
+        self.marks.forget();
     }
 
     /// Repeats the current request at the next poll.
@@ -447,8 +451,13 @@ impl Rounds {
     fn drive_read(&mut self, cx: &mut Cx<'_>, replica: &mut Replica, in_flight: &mut InFlight, time: CheckedTime) -> Flow {
         debug_assert!(self.commit.is_none(), "an ordinary round may read only after the last commit has ended");
         if self.read.is_none() {
+            let hold_end_ms = self.marks.hold_end_ms(cx.now.monotonic_ms);
+            let calls = if hold_end_ms.is_some() { self.calls.begin_held_read() } else { self.calls.begin_read() };
+            if hold_end_ms.is_some() && calls.is_empty() {
+                return Break(hold_end_ms);
+            }
+
             let id = cx.next_operation_id();
-            let calls = self.calls.begin_read();
             self.read = Some(QuorumRead::new(id, self.partition, self.proposer.ballot(), calls, replica.store()));
             self.advance_barrier(Barrier::Requested, Barrier::Reading);
             self.sent = None;
@@ -530,6 +539,7 @@ impl Rounds {
         };
         let mut evaluator = Evaluator::new(env, keys, self.proposer.batch().fencing_token());
         let refused = self.calls.evaluate(&mut evaluator, &mut receipts, now_ms);
+        self.marks.on_round(self.calls.evaluated_mut(), self.proposer.batch().fencing_token(), now_ms);
         let mut heads = self.next_heads(evaluator.keys());
         mutant!(
             OrdinaryRoundKeepsHeads,

@@ -13,7 +13,7 @@ pub use view::KeyBudget;
 use super::contexts::shared_prefix_len;
 use crate::limits::CHANGES_WAIT_MS_MAX;
 use crate::message::changes::{PartitionQuestion, Question, ReplicaView, Subject};
-use crate::message::is_reserved_name;
+use crate::message::{is_internal_key, prefix_covers};
 use crate::ring::{MemberId, PartitionId};
 use crate::storage::trie::Trie;
 use bytes::Bytes;
@@ -29,6 +29,8 @@ const LOG_BYTES: usize = 224;
 const TAIL_BYTES_MAX: usize = 1 << 20;
 /// A log ends after this long without a question.
 const LOG_IDLE_MS_MAX: u64 = 24 * 3_600_000;
+/// That of all databases serves backups, and would cost each write some time until the next one.
+const BACKUP_LOG_IDLE_MS_MAX: u64 = 600_000;
 /// A log that was asked about within this time never makes room for another, since its consumer may be waiting.
 const LOG_IN_USE_MS: u64 = 2 * CHANGES_WAIT_MS_MAX as u64;
 /// The least time between two searches for such room.
@@ -39,6 +41,7 @@ const SEARCH_INTERVAL_MS: u64 = 1_000;
 pub struct ChangeLogs {
     /// These have no queues, because only that key can differ from a cursor. They exist for their notices.
     of_keys: BTreeMap<Bytes, Log>,
+    /// These include the log of all databases.
     of_prefixes: BTreeMap<Bytes, Log>,
     /// The memory of the queues, and that of the logs without them.
     queue_bytes: usize,
@@ -59,6 +62,8 @@ struct Log {
     asked_ms: u64,
     /// The same time on this peer's monotonic clock.
     used_ms: u64,
+    /// It ends this long after that.
+    idle_ms_max: u64,
     /// The members that have asked for a notice since the last change.
     askers: Vec<MemberId>,
 }
@@ -88,7 +93,7 @@ impl ChangeLogs {
     pub fn register(&mut self, question: &Question, from: MemberId, monotonic_ms: u64) {
         let name = question.subject.as_bytes();
         if !self.logs_of(&question.subject).contains_key(name) {
-            let is_needed = question.wants_notice || matches!(question.subject, Subject::Prefix(_));
+            let is_needed = question.wants_notice || !matches!(question.subject, Subject::Key(_));
             if !is_needed || !self.make_room_for_log(monotonic_ms) {
                 return;
             }
@@ -99,6 +104,7 @@ impl ChangeLogs {
         let log = self.logs_of(&question.subject).entry(Bytes::copy_from_slice(name)).or_default();
         log.asked_ms = question.time_ms;
         log.used_ms = monotonic_ms;
+        log.idle_ms_max = if question.subject == Subject::AllDatabases { BACKUP_LOG_IDLE_MS_MAX } else { LOG_IDLE_MS_MAX };
         if question.wants_notice && !log.askers.contains(&from) {
             log.askers.push(from);
         }
@@ -106,7 +112,7 @@ impl ChangeLogs {
 
     /// Compares a replica with one partition of a question. Requires: the budget is not spent.
     pub fn view(&self, question: &Question, asked: &PartitionQuestion, trie: &Trie, budget: &mut KeyBudget) -> ReplicaView {
-        let log = if let Subject::Prefix(prefix) = &question.subject { self.of_prefixes.get(prefix) } else { None };
+        let log = self.of_prefixes.get(question.subject.as_bytes()).filter(|_| !matches!(question.subject, Subject::Key(_)));
         let empty = Queue::default();
         let queue = log.and_then(|log| log.queues.get(asked.partition)).unwrap_or(&empty);
         view::Replica { question, trie, queue, tail_bytes_max: self.tail_bytes_max }.view(asked, budget)
@@ -122,7 +128,7 @@ impl ChangeLogs {
 
     #[inline(never)]
     fn append(&mut self, partition: PartitionId, key: &[u8], delta: u64) {
-        if delta == 0 || is_reserved_name(key) {
+        if delta == 0 || is_internal_key(key) {
             return;
         }
 
@@ -138,17 +144,26 @@ impl ChangeLogs {
             notify(log, &|| Subject::Key(Bytes::copy_from_slice(key)));
         }
 
+        let mut push = |log: &mut Log, subject: &dyn Fn() -> Subject| {
+            *queue_bytes -= log.queues.bytes();
+            let change = KeyChange { key: key.into(), delta, asked_ms: log.asked_ms, number: *last_number };
+            log.queues.push(partition, change, *tail_bytes_max);
+            *queue_bytes += log.queues.bytes();
+            notify(log, subject);
+        };
+        if let Some(log) = of_prefixes.get_mut(Subject::AllDatabases.as_bytes()) {
+            push(log, &|| Subject::AllDatabases);
+        }
+
         // The greatest name up to `rest` is its longest prefix, or else shows how much shorter that must be.
         let mut rest = Some(key);
         while let Some(upper) = rest
             && let Some((name, log)) = of_prefixes.range_mut::<[u8], _>((Bound::Unbounded, Bound::Included(upper))).next_back()
         {
             if upper.starts_with(name) {
-                *queue_bytes -= log.queues.bytes();
-                let change = KeyChange { key: key.into(), delta, asked_ms: log.asked_ms, number: *last_number };
-                log.queues.push(partition, change, *tail_bytes_max);
-                *queue_bytes += log.queues.bytes();
-                notify(log, &|| Subject::Prefix(name.clone()));
+                if prefix_covers(name, key) {
+                    push(log, &|| Subject::Prefix(name.clone()));
+                }
                 rest = name.len().checked_sub(1).map(|length| &key[..length]);
             } else {
                 rest = Some(&key[..shared_prefix_len(name, upper)]);
@@ -171,15 +186,15 @@ impl ChangeLogs {
         std::mem::take(&mut self.notices)
     }
 
-    /// Ends the logs that nobody has asked about for a day.
+    /// Ends the logs that nobody has asked about for long.
     pub fn drop_idle(&mut self, monotonic_ms: u64) {
-        self.retain(|log| monotonic_ms.saturating_sub(log.used_ms) < LOG_IDLE_MS_MAX);
+        self.retain(|log| monotonic_ms.saturating_sub(log.used_ms) < log.idle_ms_max);
     }
 
     fn logs_of(&mut self, subject: &Subject) -> &mut BTreeMap<Bytes, Log> {
         match subject {
             Subject::Key(_) => &mut self.of_keys,
-            Subject::Prefix(_) => &mut self.of_prefixes,
+            Subject::Prefix(_) | Subject::AllDatabases => &mut self.of_prefixes,
         }
     }
 

@@ -3,7 +3,8 @@
 use super::queue::{Changed, Queue};
 use crate::limits::CHANGES_KEY_BYTES_MAX;
 use crate::message::changes::{Difference, Listed, PartitionQuestion, Question, ReplicaView, Subject};
-use crate::message::{INTERNAL_PREFIX, behind_reserved_names, is_reserved_name};
+use crate::message::{INTERNAL_PREFIX, behind_reserved_names};
+use crate::ring::database::DATABASES_PREFIX;
 use crate::storage::trie::Trie;
 use bytes::Bytes;
 use std::collections::BTreeSet;
@@ -56,12 +57,12 @@ impl Replica<'_> {
     }
 
     fn fingerprint(&self) -> u64 {
+        let sum = |prefix: &[u8]| self.trie.summary(prefix).sum;
         match &self.question.subject {
             Subject::Key(key) => self.hash_of(key),
-            Subject::Prefix(prefix) if INTERNAL_PREFIX.starts_with(prefix) => {
-                self.trie.summary(prefix).sum.wrapping_sub(self.trie.summary(INTERNAL_PREFIX).sum)
-            }
-            Subject::Prefix(prefix) => self.trie.summary(prefix).sum,
+            Subject::Prefix(prefix) if INTERNAL_PREFIX.starts_with(prefix) => sum(prefix).wrapping_sub(sum(INTERNAL_PREFIX)),
+            Subject::Prefix(prefix) => sum(prefix),
+            Subject::AllDatabases => sum(b"").wrapping_sub(sum(INTERNAL_PREFIX)).wrapping_add(sum(DATABASES_PREFIX)),
         }
     }
 
@@ -80,7 +81,7 @@ impl Replica<'_> {
             (Some(changed), _) => changed,
             // Nothing else can differ, so the cursor of a key never ends.
             (None, Subject::Key(key)) => Changed { keys: BTreeSet::from([&key[..]]), bookmark: None },
-            (None, Subject::Prefix(_)) => return None,
+            (None, Subject::Prefix(_) | Subject::AllDatabases) => return None,
         };
         if let Some(recent_ms) = self.question.recent_ms
             && changed.bookmark.is_none()
@@ -93,21 +94,25 @@ impl Replica<'_> {
 
     /// Appends the next keys of the listing, and returns how far that gets. Requires: the budget is not spent.
     fn list(&self, listed: &Listed, budget: &mut KeyBudget, keys: &mut Vec<(Bytes, u64)>) -> Listed {
-        let (prefix, after) = match (&self.question.subject, listed) {
+        let subject = &self.question.subject;
+        let prefix: &[u8] = match (subject, listed) {
             (_, Listed::All) => return Listed::All,
             (Subject::Key(key), _) => {
                 keys.extend(self.trie.get(key).map(|slot| (key.clone(), slot.hash)));
                 return Listed::All;
             }
-            (Subject::Prefix(prefix), Listed::None) => (prefix, None),
-            (Subject::Prefix(prefix), Listed::UpTo(last)) => (prefix, Some(&last[..])),
+            (Subject::Prefix(prefix), _) => prefix,
+            (Subject::AllDatabases, _) => b"",
         };
 
+        let after = if let Listed::UpTo(last) = listed { Some(&last[..]) } else { None };
         let mut scan = self.trie.scan(prefix, after);
         let mut reached = listed.clone();
         while let Some((key, slot)) = scan.next_key() {
-            if is_reserved_name(key) {
-                scan = self.trie.scan(prefix, Some(&behind_reserved_names()));
+            if !subject.covers(key) {
+                let precedes_databases = *subject == Subject::AllDatabases && key < &DATABASES_PREFIX[..];
+                let resume_after = if precedes_databases { DATABASES_PREFIX.to_vec() } else { behind_reserved_names() };
+                scan = self.trie.scan(prefix, Some(&resume_after));
                 continue;
             }
             if budget.is_spent() {
