@@ -3,6 +3,7 @@
 mod contents;
 mod offline;
 mod online;
+mod transactions;
 mod uploads;
 
 use crate::harness::process::{CommandOutput, PROGRAM, command, run};

@@ -1,11 +1,15 @@
 //! `henge backup`: writes the keys of a running cluster, or of copies of its data directories, to one file.
 
 mod bucket;
+mod by_key;
+mod by_partition;
 mod offline;
 mod online;
 mod pace;
 mod prefetch;
 mod sink;
+mod source;
+mod spool;
 pub(super) mod summary;
 
 use super::key_filter::{KeyFilter, KeyFilterFlags};
@@ -26,8 +30,8 @@ const ANNOUNCEMENT_TIMEOUT: Duration = Duration::from_secs(5);
 /// The flags of `henge backup`.
 #[derive(clap::Args, Clone, Debug)]
 #[command(
-    after_help = "Each key is at least as new as a quorum read at the start would have found it, but the keys are not read at one \
-                  instant. A file appears only when it is complete. Exit code 2: the command line or a directory is wrong; 3: the \
+    after_help = "Each key is at least as new as a quorum read at the start would have found it, and each transaction is whole or \
+                  absent. A file appears only when it is complete. Exit code 2: the command line or a directory is wrong; 3: the \
                   cluster stayed unavailable; 4: the backup cannot be written; 6: the cluster or the directories lack data."
 )]
 pub struct Args {
@@ -38,7 +42,7 @@ pub struct Args {
     /// Replace the file if it exists
     #[arg(long)]
     overwrite: bool,
-    /// Replicas that must respond to each read: one, quorum, all, or a number
+    /// Replicas that must respond to each read: one, quorum, all, or a number. Only quorum keeps transactions whole
     #[arg(short, default_value = "quorum", value_parser = parse_quorum, conflicts_with = "from_dir")]
     r: Quorum,
     /// Give up when a request has failed for this long

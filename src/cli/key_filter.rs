@@ -59,8 +59,6 @@ impl KeyFilterFlags {
 }
 
 impl KeyFilter {
-    pub(super) const DEFAULT_DATABASE: KeyFilter = KeyFilter::Prefix(Bytes::new());
-
     /// The bytes with which all of its keys start.
     pub(super) fn prefix(&self) -> Bytes {
         match self {

@@ -47,6 +47,11 @@ impl Pace {
         }
     }
 
+    /// True while the peers report clients.
+    pub fn is_yielding(&self, now: Instant) -> bool {
+        self.state().yields_until.is_some_and(|until| now < until)
+    }
+
     /// How long to wait before the next read, if at all.
     pub fn next_pause(&self, now: Instant) -> Option<Duration> {
         let state = &mut *self.state();

@@ -1,7 +1,7 @@
 //! Downloads the smaller of the large objects ahead of their turn. One at a time, each would cost the backup a round trip.
 
+use super::source::Objects;
 use crate::client::Client;
-use crate::client::download::Download;
 use crate::message::KeySnapshot;
 use bytes::Bytes;
 use std::sync::Arc;
@@ -31,20 +31,16 @@ impl Prefetcher {
 
     /// `None` if the key has no large objects, or if they must be streamed. Streaming also retries a failed download.
     pub async fn download(&self, client: &Client, key: &Bytes, snapshot: &KeySnapshot) -> Option<Prefetched> {
-        let objects = Vec::from_iter(snapshot.objects());
-        let bytes = objects.iter().map(|object| object.length).fold(0, u64::saturating_add);
+        let bytes = snapshot.objects().map(|object| object.length).fold(0, u64::saturating_add);
         if bytes == 0 || bytes > KEY_BYTES_MAX {
             return None;
         }
 
         let _slots = self.slots.clone().acquire_many_owned(bytes.div_ceil(SLOT_BYTES) as u32).await.ok()?;
         let mut pieces = Vec::new();
-        for object in objects {
-            let range = 0..object.length;
-            let mut download = Download::new(client, key.clone(), object, range);
-            while let Some(piece) = download.next().await.ok()? {
-                pieces.push(piece);
-            }
+        let mut objects = Objects::of(client, key, snapshot);
+        while let Some(piece) = objects.next().await.ok()? {
+            pieces.push(piece);
         }
         Some(Prefetched { pieces, _slots })
     }
