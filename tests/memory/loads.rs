@@ -81,6 +81,13 @@ async fn writers_of_large_values_wait_instead_of_overflowing_a_link() {
     let puts = join_all((0..100).map(async |number| http.put(&format!("/kv/{number}?w=one"), &value).await.status));
     let (native, statuses) = tokio::join!(native, puts);
     native.unwrap();
+    let command = encoded(&["SET", "k", &value]);
+    let set = async |_| {
+        let mut redis = Redis::connect(cluster.peers[0].resp()).await;
+        redis.send(&command).await;
+        redis.next().await.unwrap()
+    };
+    assert!(join_all((0..150).map(set)).await.contains(&"+OK".to_string()));
     // A disk that falls behind refuses writes.
     assert!(statuses.contains(&201) && statuses.iter().all(|status| [201, 503].contains(status)), "{statuses:?}");
     assert_within_memory(&cluster);

@@ -196,10 +196,14 @@ impl Shared {
         self.overdraft.compare_exchange(0, connection, Relaxed, Relaxed).err().is_none_or(|holder| holder == connection)
     }
 
+    pub(super) fn has_overdraft(&self, connection: i64) -> bool {
+        self.overdraft.load(Relaxed) == connection
+    }
+
     /// Ends this connection's overdraft, if it has one.
     pub(super) fn release_overdraft(&self, connection: i64) {
         // Only the holder changes a value other than 0.
-        if self.overdraft.load(Relaxed) == connection {
+        if self.has_overdraft(connection) {
             self.overdraft.store(0, Relaxed);
         }
     }

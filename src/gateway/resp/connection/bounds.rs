@@ -73,6 +73,7 @@ impl Connection {
 
     pub(super) fn release_overdraft(&mut self) {
         self.block_overdraft_since = None;
+        self.command_overdraft_since = None;
         self.shared.release_overdraft(self.session.info.id);
     }
 
@@ -116,9 +117,11 @@ impl Connection {
         self.buffered.set(now);
 
         self.admission.charge.take_if(|_| now < limits::OWN_BUFFER_BYTES_MIN / 4);
-        if self.block_overdraft_since.is_some()
-            && !self.session.commands.multi.is_open()
-            && self.queue.bytes() <= limits::PARTIAL_FRAME_BYTES_EXEMPT
+        let has_begun = self.command_overdraft_since.is_some()
+            || (self.block_overdraft_since.is_some() && !self.session.commands.multi.is_open());
+        // A command may block for ever.
+        if (has_begun && self.queue.bytes() <= limits::PARTIAL_FRAME_BYTES_EXEMPT)
+            || has_expired(self.command_overdraft_since, limits::STALL_MS)
         {
             self.release_overdraft();
         }
@@ -151,9 +154,9 @@ impl Connection {
         let deadlines = self.timers().into_iter().filter_map(|timer| Some(timer.since? + Duration::from_millis(timer.timeout_ms)));
         let memory_poll = lacks_memory.then(|| Instant::now() + MEMORY_POLL_INTERVAL);
         let silent_at = self.moving.as_ref().filter(|_| !self.closing).and_then(|moving| moving.silent_at);
-        let others =
-            [self.renew_at, self.closes_at, silent_at, self.deliveries.due_at(), self.invalidation_deadline(), memory_poll];
-        deadlines.chain(others.into_iter().flatten()).min()
+        let overdraft_end = self.command_overdraft_since.map(|since| since + Duration::from_millis(limits::STALL_MS));
+        let others = [self.renew_at, self.closes_at, silent_at, self.deliveries.due_at(), self.invalidation_deadline()];
+        deadlines.chain(others.into_iter().flatten()).chain(memory_poll).chain(overdraft_end).min()
     }
 
     /// The close reason, if a timeout has expired.

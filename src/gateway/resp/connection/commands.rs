@@ -17,8 +17,8 @@ impl Connection {
         if dispatched > 0 {
             add(&self.shared.stats.commands, dispatched as u64);
             self.session.record_activity();
-            if self.block_overdraft_since.is_none() {
-                self.release_overdraft();
+            if self.block_overdraft_since.is_none() && self.shared.has_overdraft(self.session.info.id) {
+                self.command_overdraft_since.get_or_insert_with(Instant::now);
             }
         }
         needs_input

@@ -99,6 +99,8 @@ struct Connection {
     paused_since: Option<Instant>,
     /// Set while a block of the serial port exceeds the buffer budget. It keeps the overdraft until it has run.
     block_overdraft_since: Option<Instant>,
+    /// Set while commands run that were read with the overdraft. They keep it, or every client could have one in memory.
+    command_overdraft_since: Option<Instant>,
     /// When the leases of the objects in waiting replies are due.
     renew_at: Option<Instant>,
 }
@@ -172,6 +174,7 @@ pub(super) async fn serve(thread: Rc<PerThread>, socket: Socket, address: Socket
         blocked_since: None,
         paused_since: None,
         block_overdraft_since: None,
+        command_overdraft_since: None,
         renew_at: None,
     };
     if let Err(error) = on_behalf_of(watch.clone(), connection.run(thread.authenticator.unrestricted())).await {
