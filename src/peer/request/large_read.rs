@@ -11,7 +11,9 @@ use super::forward::Forwarding;
 use super::operation::ReplyTo;
 use super::read_mode::ReadMode;
 use crate::consensus::{ConsensusMessage, Proposal};
-use crate::limits::{FORWARDED_REPLY_SHARE, LARGE_READ_COST_MIN, REPLY_BYTES_PER_COST, RESERVED_READ_COST_MIN, SILENCE_MS};
+use crate::limits::{
+    FORWARDED_REPLY_SHARE, LARGE_READ_COST_MIN, REPLY_BYTES_PER_COST, RESERVED_READ_COST_MIN, SILENCE_MS, VALUE_BYTES_MAX,
+};
 use crate::message::channel::ChannelCall;
 use crate::message::values::BriefReply;
 use crate::message::{FetchMode, Lsn, OperationId, Part, Reply, Request, TransactionRequest, is_chunk_key};
@@ -86,10 +88,13 @@ pub(in crate::peer) fn read_cost(cluster: &Cluster, replica: &mut Replica, call:
     match call {
         Call::Reads(keys) if keys.len() == 1 => cost_of_part(cluster, replica, &keys[0], || Part::Whole),
         Call::Request(Request::Read(read)) => cost_of_part(cluster, replica, &read.key, || read.part.clone()),
-        // The coordinator holds the entry of each owner.
-        Call::Request(Request::Why(why)) => Some(
-            cost_of_part(cluster, replica, &why.key, || Part::Whole)? * cluster.owners_of(cluster.partition_of(&why.key)).len(),
-        ),
+        // The coordinator holds the entry of each owner. If it has none itself, it must expect large ones.
+        Call::Request(Request::Why(why)) => {
+            let partition = cluster.partition_of(&why.key);
+            let is_owner = cluster.is_owner(partition);
+            let cost = if is_owner { cost_of_part(cluster, replica, &why.key, || Part::Whole)? } else { VALUE_BYTES_MAX };
+            Some(cost * cluster.owners_of(partition).len())
+        }
         _ => cost_of_transaction(cluster, replica, call.transaction()?),
     }
 }
