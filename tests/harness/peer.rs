@@ -166,9 +166,16 @@ impl Peer {
     #[cfg(target_os = "linux")]
     pub fn assert_peak_memory_below(&self, bytes: u64) {
         super::machine::assert_has_a_core();
+        let peak = self.status_bytes("VmHWM");
+        assert!(peak < bytes, "{} kB", peak >> 10);
+    }
+
+    /// A size from the kernel's status of the process.
+    #[cfg(target_os = "linux")]
+    pub fn status_bytes(&self, name: &str) -> u64 {
         let status = self.process_status();
-        let peak = status.lines().find_map(|line| line.strip_prefix("VmHWM:")?.strip_suffix("kB")).unwrap();
-        assert!(peak.trim().parse::<u64>().unwrap() < bytes >> 10, "{peak} kB");
+        let size = status.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':')?.strip_suffix("kB")).unwrap();
+        size.trim().parse::<u64>().unwrap() << 10
     }
 
     /// Waits until the process has done what it can for its clients: none of its threads is runnable, several times in a row.
