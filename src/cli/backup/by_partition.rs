@@ -10,12 +10,13 @@ use super::source::{Fetched, Source, failed, unlisted, unreadable, whole};
 use super::spool::{Entries, Entry, Group, Spool};
 use crate::auth::{BUCKETS_ROOT, is_bucket_key};
 use crate::cli::Exit;
+use crate::cli::clock::RemoteClock;
 use crate::cli::key_filter::KeyFilter;
 use crate::limits::{BATCH_IN_FLIGHT_MAX, CHANGES_PAGE_KEYS_MAX, TRANSACTION_OPERATIONS_MAX};
 use crate::message::changes::Subject;
 use crate::message::{Failure, KeySnapshot};
 use crate::ops::{CopiedPage, PartitionCopy, Retry, Scan, unexpected_reply};
-use crate::system::{SystemRuntime, wall_ms};
+use crate::system::SystemRuntime;
 use bytes::Bytes;
 use futures_util::{StreamExt, stream};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -43,6 +44,7 @@ struct Backup {
     source: Arc<Source>,
     sink: Mutex<Sink>,
     spool_directory: PathBuf,
+    /// By the cluster's clock. The keys that have changed since then are read without pauses.
     started_ms: u64,
     /// The keys of the S3 buckets, which are written first.
     buckets: BTreeSet<Bytes>,
@@ -76,9 +78,10 @@ pub(super) async fn copy(
     let mut waiting = PartitionCopy::of_each_partition(&subject, partition_count, Duration::ZERO).into_iter();
     // Otherwise the first backup to fail would be the first that is too large for its spools' memory.
     tempfile::tempfile_in(&spool_directory).map_err(|error| spool_error(&spool_directory, &error))?;
+    let started_ms = RemoteClock::of_cluster(&source.client).await?.earliest_ms();
     let buckets = write_buckets(&source, &mut sink).await?;
     let sink = Mutex::new(sink);
-    let backup = Arc::new(Backup { source, sink, spool_directory, started_ms: wall_ms(), buckets, pause_turn: Mutex::new(()) });
+    let backup = Arc::new(Backup { source, sink, spool_directory, started_ms, buckets, pause_turn: Mutex::new(()) });
 
     let mut running = JoinSet::new();
     let mut closed = VecDeque::new();
