@@ -10,7 +10,7 @@ const TEXTS: [&str; 3] = ["a secret\r\n", "\u{feff}zone = 'Zürich'\rweight = 2\
 pub(super) fn targets() -> Vec<Target> {
     vec![Target {
         name: "text-files",
-        seeds: || TEXTS.into_iter().flat_map(encodings).collect(),
+        seeds: || TEXTS.into_iter().flat_map(|text| encodings(&format!("{MARK}{text}"))).chain(TEXTS.map(Vec::from)).collect(),
         dictionary: &[b"\r", b"\n", b"\r\n", b"\0", b"\xef\xbb\xbf", b"\xff\xfe", b"\xfe\xff", b"\xd8\x3d", b"\xdd\x11"],
         fix_up: no_fix_up,
         mutate_structure: no_structure,
