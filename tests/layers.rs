@@ -307,6 +307,8 @@ fn commands_judge_no_expiry_by_the_clock_of_their_machine() {
         ("src/cli/why.rs", "it prints the time of a version"),
         ("src/client/changes.rs", "a guess at which keys to refresh"),
         ("src/client/changes.rs", "its offset from the peers' clock, which corrects that guess"),
+        ("src/ops/partition_copy.rs", "the same guess"),
+        ("src/ops/partition_copy.rs", "the same offset"),
     ];
 
     let sources =
