@@ -122,6 +122,8 @@ impl World {
 
     pub(super) fn start_redis_clients(&mut self) {
         let Some(plan) = self.plan.redis else { return };
+        // A plan without a period has only the frontend, and no clients.
+        let has_copies = self.plan.has_native_values && plan.period > 0;
         let counts = [
             (Role::Atomic, plan.atomic_clients),
             (Role::Adding, plan.adding_clients),
@@ -134,8 +136,8 @@ impl World {
             (Role::Incrementing, if self.plan.has_native_values && plan.adding_clients > 0 { 3 } else { 0 }),
             (Role::Renewing, if self.plan.has_native_values && self.has_lasting_ttls() { plan.adding_clients } else { 0 }),
             (Role::Ranging, u64::from(self.plan.has_native_values && plan.adding_clients > 0)),
-            (Role::Regrouping, if self.plan.has_native_values { 2 } else { 0 }),
-            (Role::Copying, u64::from(self.plan.has_native_values)),
+            (Role::Regrouping, if has_copies { 2 } else { 0 }),
+            (Role::Copying, u64::from(has_copies)),
         ];
         for role in counts.into_iter().flat_map(|(role, count)| (0..count).map(move |_| role)) {
             if let Some(injection) = self.schedule.next_injection(Kind::Client) {
