@@ -97,7 +97,8 @@ async fn transactions_stay_whole_through_a_join_and_a_lost_peer_at_scale() {
 #[tokio::test]
 async fn transactions_that_delete_large_objects_during_their_download_stay_whole() {
     let cluster = start("backup-deleted-objects", 1, 1).await;
-    let (db, client) = (connect(&cluster).await, cluster.client().await);
+    let db = connect(&cluster).await;
+    let client = cluster.client().await;
     let mut noise = vec![0; 5 << 20];
     rand::rngs::ChaCha8Rng::seed_from_u64(1).fill(&mut noise[..]);
     let groups = [&["a"][..], &["b"], &["c"], &["z"], &["{z2}1", "{z2}2"]];
@@ -108,7 +109,8 @@ async fn transactions_that_delete_large_objects_during_their_download_stay_whole
     // The pipe stalls the backup after its first object, and long before its last.
     let mut backup = tokio::process::Command::from(command(PROGRAM));
     backup.args(["backup", "-", "--peer", &cluster.peers[0].address]).stdout(Stdio::piped()).kill_on_drop(true);
-    let (mut backup, mut file) = (backup.spawn().unwrap(), vec![0; 6 << 20]);
+    let mut backup = backup.spawn().unwrap();
+    let mut file = vec![0; 6 << 20];
     backup.stdout.as_mut().unwrap().read_exact(&mut file).await.unwrap();
     let tombstone_of = |objects: &[&str]| format!("deleted{{{}}}", objects[0].trim_matches(['{', '}', '1']));
     for objects in groups {
