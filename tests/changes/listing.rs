@@ -5,9 +5,12 @@ use henge::{Bytes, Changes, Db};
 use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
+use tokio::sync::watch;
 use tokio::task::JoinSet;
 
 const WRITERS: usize = 64;
+/// Among this many pages, a consumer compares every partition that it has listed.
+const PAGES_OF_A_TURN: usize = 12;
 
 /// A consumer that must get no reset but the first, and what has been written beside it.
 struct Mirror {
@@ -68,13 +71,15 @@ impl Mirror {
 /// At either size, the writes during the listing overflow the change logs.
 #[tokio::test]
 async fn a_consumer_that_is_twice_as_fast_as_the_writes_ends_its_listing_across_a_rolling_restart_at_scale() {
-    let (keys, key_bytes, memory) = sized((3_000, 2_000, "128MiB"), (1_000_000, 30, "512MiB"));
+    let (keys, key_bytes, memory) = sized((8_000, 2_000, "128MiB"), (1_000_000, 30, "512MiB"));
     let cluster = Cluster::new("changes-listing", 3).flags(&["--sync", "never", "--memory", memory]);
     let mut cluster = cluster.form_with(&["--partitions", "256"]).await;
     let mut mirror = Mirror::new(&cluster, "key", key_bytes).await;
     mirror.write(keys, keys).await;
 
-    let (events, has_restarted) = (Cell::new(0), Cell::new(false));
+    let pages = watch::Sender::new(0);
+    let events = watch::Sender::new(0);
+    let has_restarted = Cell::new(false);
     let consumer = async {
         loop {
             let is_current = mirror.follow().await;
@@ -82,7 +87,8 @@ async fn a_consumer_that_is_twice_as_fast_as_the_writes_ends_its_listing_across_
                 break;
             }
             assert!(mirror.copy.len() == keys || mirror.events < 3 * keys, "the listing does not end");
-            events.set(mirror.events);
+            pages.send_modify(|count| *count += 1);
+            events.send_replace(mirror.events);
             mirror.write((keys + mirror.events / 2).saturating_sub(mirror.writes).max(1), keys).await;
         }
     };
@@ -90,11 +96,13 @@ async fn a_consumer_that_is_twice_as_fast_as_the_writes_ends_its_listing_across_
         let addresses = cluster.addresses().join(",");
         for (index, peer) in cluster.peers.iter_mut().enumerate() {
             // The consumer has deadlines of its own.
-            while events.get() < (index + 1) * keys / 4 {
-                tokio::time::sleep(Duration::from_millis(20)).await;
-            }
+            events.subscribe().wait_for(|count| *count >= index * keys / 4).await.unwrap();
             let spared = henge(&["cluster", "can-stop", &peer.name, "--wait", "--peer", &addresses]).await;
             assert_eq!(spared.code, Some(0), "{spared:?}");
+
+            // These peers restart so quickly that all logs could be lost between two requests, for which the feed promises nothing.
+            let due = *pages.borrow() + PAGES_OF_A_TURN;
+            pages.subscribe().wait_for(|count| *count >= due).await.unwrap();
             assert!(peer.stop().await.success());
             peer.start().await;
         }
