@@ -108,7 +108,7 @@ impl Connection {
         }
 
         let mut queue = self.queue.borrow_mut();
-        if queue.len() >= PIECE_BYTES {
+        if queue.len() >= if self.charge.is_some() { CLIENT_PIECE_BYTES } else { PIECE_BYTES } {
             self.earlier.borrow_mut().push(std::mem::take(&mut queue));
             self.batch.take();
         }
@@ -294,6 +294,8 @@ pub(super) fn queue_for_all<'a>(
 
 /// From this length, the queue goes on in a new buffer.
 const PIECE_BYTES: usize = 2 << 20;
+/// The same for a client. Its charge ends as bytes are sent, but they stay in memory until their whole piece is.
+const CLIENT_PIECE_BYTES: usize = 256 << 10;
 /// A queue with a larger capacity is freed once it is empty.
 const RETAINED_BYTES_MAX: usize = 1 << 20;
 /// How long a link keeps such a queue for another burst.

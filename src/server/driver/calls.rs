@@ -182,6 +182,7 @@ impl Driver {
         if !state.reservations.release(to.request) && !self.has_room_for(unsent_bytes, response) {
             *response = match response {
                 Response::Changes(_) => Response::Changes(Box::new(Err(NoRoom.into()))),
+                Response::Transaction(_) => Response::Transaction(Err(NoRoom.into())),
                 _ => Response::Request(Reply::Failed(NoRoom.into())),
             };
         }

@@ -84,6 +84,10 @@ impl Driver {
     pub(super) fn has_room_for(&self, unsent_bytes: usize, response: &Response) -> bool {
         let bytes = match response {
             Response::Request(Reply::Found(found)) => found.approximate_bytes(),
+            // One that has written cannot be repeated.
+            Response::Transaction(Ok(outcome)) if outcome.fencing_token == 0 => {
+                outcome.results.iter().flat_map(|result| &result.previous).map(Found::approximate_bytes).sum()
+            }
             Response::Changes(result) if let Ok(ChangesReply::Page(page)) = &**result => {
                 let events = page.events.iter().map(|(key, found)| key.len() + found.as_ref().map_or(0, Found::approximate_bytes));
                 page.cursor.len() + events.sum::<usize>()
