@@ -136,6 +136,7 @@ pub(super) fn serve_ports(driver: &SharedDriver) {
 
 async fn serve_port(driver: SharedDriver, index: u8, calls: Calls) {
     let port = &calls.0;
+    let ledger = driver.borrow().ledger.clone();
     let mut batch = Batch::default();
     let mut backlog_since = None;
     loop {
@@ -153,6 +154,9 @@ async fn serve_port(driver: SharedDriver, index: u8, calls: Calls) {
             // The sockets are polled between large reads, even if those need no other peer.
             if matches!(call.work, Work::LargeRead(..) | Work::LargeWrite(..)) {
                 tokio::task::yield_now().await;
+            }
+            if matches!(call.work, Work::LargeRead(..) | Work::Listing(..)) {
+                Box::pin(ledger.pace_overdraft()).await;
             }
             requests += admit(&mut driver.borrow_mut(), index, call, disconnects);
             if requests >= limits::PORT_REQUESTS_PER_TURN {

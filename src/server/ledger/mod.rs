@@ -1,7 +1,7 @@
 //! The one account of the memory that a peer holds for its clients. Whatever holds such bytes has a [`Charge`] for them.
 //!
 //! Each [`Class`] of buffers has a *floor* that is always its own. Above that it draws on a *pool* that all classes share, up to its
-//! *ceiling*. The pool shrinks as keys fill the memory.
+//! *ceiling*. The pool shrinks as keys fill the memory. A charge that is alone in its class may exceed that limit, as an *overdraft*.
 //!
 //! * Memory is taken before it is allocated, with [`Ledger::take`] or [`Ledger::try_take`]. A caller that waits must hold nothing of
 //!   the same class, and no value that it could read again.
@@ -20,7 +20,7 @@ use crate::message::{Failure, FailureKind};
 use class::{PARTS, POOL_PARTS_MAX, POOL_PARTS_MIN};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::{Relaxed, SeqCst};
-use std::sync::atomic::{AtomicIsize, AtomicUsize};
+use std::sync::atomic::{AtomicBool, AtomicIsize, AtomicUsize};
 use std::time::Duration;
 use tokio::sync::{Mutex, Notify};
 use tokio::time::{Instant, sleep, timeout};
@@ -29,8 +29,10 @@ use tokio::time::{Instant, sleep, timeout};
 const SHORTAGE_DELAY: Duration = Duration::from_millis(250);
 /// An empty class admits a charge up to this size in any case, so that a request for one value always gets its turn (bytes).
 const ORDINARY_BYTES_MAX: usize = 4 * VALUE_BYTES_MAX;
-/// The pool leaves this much free memory to the charges that exceed their limits, of which each class may have one (bytes).
+/// The pool leaves this much free memory to the overdrafts (bytes).
 const OVERDRAFT_BYTES: usize = 24 << 20;
+/// Near the limit of the process, overdrafts begin this far apart. Most have ended by then, and their copies are freed.
+const OVERDRAFT_INTERVAL: Duration = Duration::from_millis(100);
 
 /// All sizes are in bytes.
 #[derive(Debug)]
@@ -41,6 +43,9 @@ pub(crate) struct Ledger {
     pool: AtomicUsize,
     /// The size of the pool unless a burst has filled the memory.
     usual_pool: AtomicUsize,
+    is_near_limit: AtomicBool,
+    /// Its holder is waiting out an [`OVERDRAFT_INTERVAL`].
+    overdraft_turn: Mutex<()>,
     /// What all classes hold above their floors. Threads that race can make it negative for a moment.
     drawn: AtomicIsize,
     /// The callers that wait, in all classes.
@@ -95,6 +100,8 @@ impl Ledger {
             accounts: Class::TABLE.map(account),
             pool: AtomicUsize::new(POOL_PARTS_MAX * part),
             usual_pool: AtomicUsize::new(POOL_PARTS_MAX * part),
+            is_near_limit: AtomicBool::new(false),
+            overdraft_turn: Mutex::new(()),
             drawn: AtomicIsize::new(0),
             waiting: AtomicUsize::new(0),
             released: Notify::new(),
@@ -175,10 +182,33 @@ impl Ledger {
             self.usual_pool.store(usual, Relaxed);
         }
 
+        if is_near_limit != self.is_near_limit.load(Relaxed) {
+            self.is_near_limit.store(is_near_limit, Relaxed);
+        }
+
         let pool = if is_near_limit { POOL_PARTS_MIN * part } else { usual };
         if pool != self.pool.load(Relaxed) && self.pool.swap(pool, SeqCst) < pool {
             self.released.notify_waiters();
         }
+    }
+
+    /// Call this before an overdraft. Those of all classes at once could exceed the limit of the process, so near it they take turns.
+    /// They cannot wait for each other without end, since one request may need several.
+    pub(super) async fn pace_overdraft(&self) {
+        if !self.is_overdrawn(0) {
+            return;
+        }
+
+        let _waiter = Waiter::new(self);
+        let _turn = self.overdraft_turn.lock().await;
+        let repaid = async {
+            while let released = self.released.notified()
+                && self.is_overdrawn(0)
+            {
+                released.await;
+            }
+        };
+        let _ = timeout(OVERDRAFT_INTERVAL, repaid).await;
     }
 
     /// Completes when somebody has waited for memory for a while.
@@ -222,7 +252,10 @@ impl Ledger {
                 }
 
                 let released = self.released.notified();
-                if self.fits(class, bytes, 0) {
+                if !self.has_room(class, bytes) && self.may_overdraw(class, bytes, 0) {
+                    self.pace_overdraft().await;
+                }
+                if self.has_room(class, bytes) || self.may_overdraw(class, bytes, 0) {
                     return Ok(self.charge(class, bytes));
                 }
                 if began.elapsed() >= SHORTAGE_DELAY {
@@ -236,7 +269,8 @@ impl Ledger {
 
     /// True if a caller that has `own` bytes of the class may take more without overtaking anybody.
     fn admits(&self, class: Class, bytes: usize, own: usize) -> bool {
-        !self.is_awaited(class) && self.fits(class, bytes, own)
+        !self.is_awaited(class)
+            && (self.has_room(class, bytes) || (self.may_overdraw(class, bytes, own) && !self.is_overdrawn(own)))
     }
 
     fn is_awaited(&self, class: Class) -> bool {
@@ -244,9 +278,14 @@ impl Ledger {
     }
 
     /// A charge may exceed the limit if it is alone in its class, or it could never be granted. A very large one needs half of the pool.
-    fn fits(&self, class: Class, bytes: usize, own: usize) -> bool {
+    fn may_overdraw(&self, class: Class, bytes: usize, own: usize) -> bool {
         let is_pool_half_free = || self.drawn().saturating_sub(own) <= self.pool.load(Relaxed) / 2;
-        self.has_room(class, bytes) || (self.held(class) == own && (own + bytes <= ORDINARY_BYTES_MAX || is_pool_half_free()))
+        self.held(class) == own && (own + bytes <= ORDINARY_BYTES_MAX || is_pool_half_free())
+    }
+
+    /// True if the process is near its limit, and the charges exceed the pool even without the caller's `own` bytes.
+    fn is_overdrawn(&self, own: usize) -> bool {
+        self.is_near_limit.load(Relaxed) && self.drawn().saturating_sub(own) > self.pool.load(Relaxed)
     }
 
     #[inline]

@@ -35,9 +35,19 @@ fn only_one_very_large_charge_exceeds_the_pool() {
     let mut batch = ledger.try_take(Class::Batches, MIB).unwrap();
     assert!(batch.try_set(16 * MIB));
     assert!(ledger.try_take(Class::Requests, 16 * MIB).is_none());
-    assert_eq!(fill(&ledger, Class::Requests, 3 * MIB).len(), 1);
     drop(batch);
     assert_eq!(fill(&ledger, Class::Requests, 16 * MIB).len(), 1);
+}
+
+#[tokio::test]
+async fn near_the_limit_an_overdraft_waits_for_the_others_but_not_without_end() {
+    let ledger = Ledger::new(128 * MIB);
+    let _batch = ledger.charge(Class::Batches, 40 * MIB);
+    assert!(ledger.try_take(Class::Requests, 3 * MIB).is_some());
+
+    ledger.fit_pool(128 * MIB, true);
+    assert!(ledger.try_take(Class::Requests, MIB).is_some() && ledger.try_take(Class::Requests, 3 * MIB).is_none());
+    assert_eq!(ledger.take(Class::Requests, 3 * MIB).await.unwrap().bytes(), 3 * MIB);
 }
 
 #[test]
