@@ -51,13 +51,18 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 ///
 /// # Panics
 /// On timeout. The message names `condition`.
-pub async fn until<T>(condition: &str, mut poll: impl AsyncFnMut() -> Option<T>) -> T {
-    let deadline = Instant::now() + TIMEOUT;
+pub async fn until<T>(condition: &str, poll: impl AsyncFnMut() -> Option<T>) -> T {
+    until_within(TIMEOUT, condition, poll).await
+}
+
+/// Like [`until`], for work that may take longer.
+pub async fn until_within<T>(limit: Duration, condition: &str, mut poll: impl AsyncFnMut() -> Option<T>) -> T {
+    let deadline = Instant::now() + limit;
     loop {
         if let Some(found) = poll().await {
             return found;
         }
-        assert!(Instant::now() < deadline, "timed out after {} s waiting for: {condition}", TIMEOUT.as_secs());
+        assert!(Instant::now() < deadline, "timed out after {} s waiting for: {condition}", limit.as_secs());
         sleep(POLL_INTERVAL).await;
     }
 }
