@@ -71,10 +71,12 @@ impl Driver {
     pub(in crate::server) fn may_read(&self, client: u64) -> bool {
         self.clients.get(slot_key(client)).is_none_or(|state| {
             let unsent = state.connection.queued_bytes();
-            let unsent_max = if unsent == 0 || self.ledger.has_room(Class::Native, 0) { limits::CLIENT_PAUSE_BYTES } else { 0 };
+            let reserved = state.reservations.bytes;
+            // Small replies never wait for room, so without it each client gets one at a time.
             state.in_flight < limits::CLIENT_IN_FLIGHT_MAX
-                && unsent < unsent_max
-                && state.reservations.bytes < limits::REPLY_WINDOW_BYTES
+                && unsent < limits::CLIENT_PAUSE_BYTES
+                && reserved < limits::REPLY_WINDOW_BYTES
+                && (unsent + reserved == 0 || self.ledger.has_room(Class::Native, 0))
         })
     }
 
