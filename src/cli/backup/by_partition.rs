@@ -39,7 +39,7 @@ const INTERLEAVED_MAX: usize = 8;
 /// The keys of one partition whose large objects are downloaded at a time.
 const PREFETCHES_MAX: usize = 8;
 
-/// What the copies of all partitions share.
+/// The state of a running backup, for the tasks that copy its partitions.
 struct Backup {
     source: Arc<Source>,
     sink: Mutex<Sink>,
