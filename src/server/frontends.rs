@@ -135,6 +135,9 @@ pub(super) fn serve_ports(driver: &SharedDriver) {
 }
 
 async fn serve_port(driver: SharedDriver, index: u8, calls: Calls) {
+    /// Smaller reads together stay within the limit of their lane.
+    const PACED_COST_MIN: u32 = ((512 << 10) / REPLY_BYTES_PER_COST) as u32;
+
     let port = &calls.0;
     let ledger = driver.borrow().ledger.clone();
     let mut batch = Batch::default();
@@ -155,8 +158,9 @@ async fn serve_port(driver: SharedDriver, index: u8, calls: Calls) {
             if matches!(call.work, Work::LargeRead(..) | Work::LargeWrite(..)) {
                 tokio::task::yield_now().await;
             }
-            if matches!(call.work, Work::LargeRead(..) | Work::Listing(..)) {
-                Box::pin(ledger.pace_overdraft()).await;
+            if matches!(call.work, Work::LargeRead(_, PACED_COST_MIN..) | Work::Listing(..)) && ledger.is_pacing() {
+                spawn_local(admit_paced(driver.clone(), index, call, disconnects));
+                continue;
             }
             requests += admit(&mut driver.borrow_mut(), index, call, disconnects);
             if requests >= limits::PORT_REQUESTS_PER_TURN {
@@ -174,6 +178,13 @@ async fn serve_port(driver: SharedDriver, index: u8, calls: Calls) {
         tokio::task::coop::consume_budget().await;
         yield_to_eviction(&driver).await;
     }
+}
+
+/// Admits a large read in its turn among the overdrafts. It has a task of its own, so that the port's other calls go on.
+async fn admit_paced(driver: SharedDriver, port: u8, call: Admitted, disconnects: u64) {
+    let ledger = driver.borrow().ledger.clone();
+    ledger.pace_overdraft().await;
+    admit(&mut driver.borrow_mut(), port, call, disconnects);
 }
 
 /// Backpressure: clients that write faster than a cache is evicted wait, instead of running out of memory.

@@ -192,10 +192,16 @@ impl Ledger {
         }
     }
 
+    /// True if [`Ledger::pace_overdraft`] would wait.
+    #[inline]
+    pub(super) fn is_pacing(&self) -> bool {
+        self.is_overdrawn(0)
+    }
+
     /// Call this before an overdraft. Those of all classes at once could exceed the limit of the process, so near it they take turns.
     /// They cannot wait for each other without end, since one request may need several.
     pub(super) async fn pace_overdraft(&self) {
-        if !self.is_overdrawn(0) {
+        if !self.is_pacing() {
             return;
         }
 
@@ -203,7 +209,7 @@ impl Ledger {
         let _turn = self.overdraft_turn.lock().await;
         let repaid = async {
             while let released = self.released.notified()
-                && self.is_overdrawn(0)
+                && self.is_pacing()
             {
                 released.await;
             }
