@@ -14,7 +14,7 @@ use crate::resp_client::{Redis, encoded};
 use crate::security::Message;
 use crate::security::operations::{self, Need};
 use bytes::Bytes;
-use henge::message::{Body, Expiry, KeyOperation, List, Mutation, Quorum, Transaction};
+use henge::message::{Body, Expiry, FailureKind, KeyOperation, List, Mutation, Quorum, Transaction};
 use henge::unstable::changes::{ChangesReply, ChangesRequest, Subject, decode_changes_reply, encode_changes_request};
 use henge::unstable::limits::MEMORY_BYTES_MIN;
 use henge::unstable::{message, wire};
@@ -147,6 +147,7 @@ async fn heavy_loads(cluster: &Cluster, s3: &S3) -> Vec<Load> {
     let signed = |request: Request| Load::new(&request.target.clone(), Frontend::S3, request.signed(&s3.credentials).encode());
 
     let mut loads = vec![
+        Load::http("GET /kv/a:k", &Value::Null),
         Load::http("GET /kv/a:escaped", &Value::Null),
         Load::http("GET /kv/a:large", &Value::Null),
         Load::http("GET /why/a:k", &Value::Null),
@@ -210,6 +211,25 @@ async fn run(cluster: &Cluster, name: &str, loads: &[Load], clients: usize) {
     let peaks = Vec::from_iter(cluster.peers.iter().map(|peer| peer.status_bytes("VmHWM") >> 20));
     println!("{name}: {peaks:?} MiB");
     cluster.peers.iter().for_each(|peer| peer.assert_peak_memory_below(MEMORY_BYTES_MIN));
+}
+
+#[tokio::test]
+async fn a_peer_that_is_full_of_keys_stays_within_the_memory_beside_clients_that_stop_reading_at_scale() {
+    let mut cluster = form("memory-full", 1).await;
+    let s3 = S3::clients(&cluster).await.swap_remove(0);
+    fill(&mut cluster, &s3).await;
+    let mut heavy = heavy_loads(&cluster, &s3).await;
+    heavy.retain(|load| is_long() || ["GET {shop}", "GET /kv/a:k", "large gets", "medium gets"].iter().any(|name| load.name.contains(name)));
+
+    let client = cluster.client().await;
+    for batch in 0.. {
+        let keys = (0..256).map(|number| format!("{}{:0>3000}", batch * 256 + number, ""));
+        if let Err(refusal) = futures_util::future::try_join_all(keys.map(|key| client.put(put(&key, bytes(b"x"))))).await {
+            assert_eq!(refusal.kind, FailureKind::OutOfMemory, "{refusal}");
+            break;
+        }
+    }
+    run(&cluster, "a full peer", &heavy, sized(20, 10)).await;
 }
 
 #[tokio::test]

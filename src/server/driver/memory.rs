@@ -3,7 +3,7 @@
 use super::Driver;
 use crate::limits;
 use crate::ops::redis::MemoryGauge;
-use crate::server::ledger::Class;
+use crate::server::ledger::{Class, Headroom};
 use crate::server::memory_guard::Sample;
 use crate::server::resident::{CollectFreePages, ResidentGauge, resident_bytes};
 use std::sync::Arc;
@@ -15,6 +15,7 @@ const COLLECT_INTERVAL_MS: u64 = 200;
 /// The allocator takes about this long to return freed memory. A record cache that was fitted more often would shrink to nothing.
 const CACHE_FIT_INTERVAL_MS: u64 = 1_000;
 /// With less headroom than 1/n of `--memory`, or than these bytes, each sample first reclaims all free pages, and fits the cache.
+/// With half of that, the headroom counts as exhausted.
 const URGENT_SHARE: usize = 32;
 const URGENT_BYTES_MIN: usize = 24 << 20;
 /// Approximate upper bound on the memory of an idle client connection.
@@ -53,14 +54,18 @@ impl Driver {
         let free_bytes = self.peer.store().memory_for_new_keys() + serial.unused;
         let working_bytes = self.memory_guard.working_bytes(free_bytes);
         self.frontends.monitor().scripts.set_working_bytes(working_bytes);
-        self.ledger.fit_pool(working_bytes, self.is_memory_urgent());
+        self.ledger.fit_pool(working_bytes, self.headroom());
         self.peer.set_crowded_replies(self.ledger.is_crowded(Class::Redis));
         self.frontends.objects().fit_budget();
     }
 
-    fn is_memory_urgent(&self) -> bool {
-        let headroom_min = (self.ledger.memory_bytes() / URGENT_SHARE).max(URGENT_BYTES_MIN);
-        self.resident.as_ref().is_some_and(|gauge| gauge.headroom() < headroom_min)
+    fn headroom(&self) -> Headroom {
+        let urgent_bytes = (self.ledger.memory_bytes() / URGENT_SHARE).max(URGENT_BYTES_MIN);
+        match self.resident.as_ref().map(|gauge| gauge.headroom()) {
+            Some(bytes) if bytes < urgent_bytes / 2 => Headroom::Exhausted,
+            Some(bytes) if bytes < urgent_bytes => Headroom::Low,
+            _ => Headroom::Ample,
+        }
     }
 
     fn sample_memory(&mut self, now_ms: u64, buffers: usize) {
@@ -69,7 +74,7 @@ impl Driver {
         gauge.set_cached(cached);
         let Some(mut resident) = gauge.sample() else { return };
 
-        if self.is_memory_urgent() {
+        if self.headroom() != Headroom::Ample {
             gauge.reclaim();
             resident = gauge.resident();
             self.cache_fit_due_ms = now_ms;

@@ -2,6 +2,7 @@
 //!
 //! Each [`Class`] of buffers has a *floor* that is always its own. Above that it draws on a *pool* that all classes share, up to its
 //! *ceiling*. The pool shrinks as keys fill the memory. A charge that is alone in its class may exceed that limit, as an *overdraft*.
+//! No charge shows copies and free pages, so all of these also shrink with the measured [`Headroom`] of the process.
 //!
 //! * Memory is taken before it is allocated, with [`Ledger::take`] or [`Ledger::try_take`]. A caller that waits must hold nothing of
 //!   the same class, and no value that it could read again.
@@ -31,8 +32,22 @@ const SHORTAGE_DELAY: Duration = Duration::from_millis(250);
 const ORDINARY_BYTES_MAX: usize = 4 * VALUE_BYTES_MAX;
 /// The pool leaves this much free memory to the overdrafts (bytes).
 const OVERDRAFT_BYTES: usize = 24 << 20;
-/// Near the limit of the process, overdrafts begin this far apart. Most have ended by then, and their copies are freed.
+/// With low headroom, overdrafts begin this far apart. Most have ended by then, and their copies are freed.
 const OVERDRAFT_INTERVAL: Duration = Duration::from_millis(100);
+/// Without headroom they wait up to this long, by which time the clients that had stopped reading have been disconnected.
+const EXHAUSTED_INTERVAL: Duration = Duration::from_secs(12);
+/// A class then keeps 1/n of its floor.
+const EXHAUSTED_FLOOR_SHARE: usize = 4;
+
+/// How far the resident size of the process is from its limit.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Headroom {
+    Ample,
+    /// The pool has its least size, and overdrafts take turns.
+    Low,
+    /// There is no pool, and an overdraft waits until the other buffers are nearly empty.
+    Exhausted,
+}
 
 /// All sizes are in bytes.
 #[derive(Debug)]
@@ -43,8 +58,10 @@ pub(crate) struct Ledger {
     pool: AtomicUsize,
     /// The size of the pool unless a burst has filled the memory.
     usual_pool: AtomicUsize,
+    /// True unless the headroom is ample, and true if it is exhausted.
     is_near_limit: AtomicBool,
-    /// Its holder is waiting out an [`OVERDRAFT_INTERVAL`].
+    is_exhausted: AtomicBool,
+    /// Its holder is the next to begin an overdraft.
     overdraft_turn: Mutex<()>,
     /// What all classes hold above their floors. Threads that race can make it negative for a moment.
     drawn: AtomicIsize,
@@ -101,6 +118,7 @@ impl Ledger {
             pool: AtomicUsize::new(POOL_PARTS_MAX * part),
             usual_pool: AtomicUsize::new(POOL_PARTS_MAX * part),
             is_near_limit: AtomicBool::new(false),
+            is_exhausted: AtomicBool::new(false),
             overdraft_turn: Mutex::new(()),
             drawn: AtomicIsize::new(0),
             waiting: AtomicUsize::new(0),
@@ -138,14 +156,14 @@ impl Ledger {
     pub(crate) fn limit(&self, class: Class) -> usize {
         let account = self.account(class);
         let drawn_by_others = self.drawn().saturating_sub(self.held(class).saturating_sub(account.floor));
-        account.ceiling.min(account.floor + self.pool.load(Relaxed).saturating_sub(drawn_by_others))
+        account.ceiling.min(self.floor(class) + self.pool.load(Relaxed).saturating_sub(drawn_by_others))
     }
 
     /// True if a class stays within its limit with this many more bytes.
     #[inline]
     pub(crate) fn has_room(&self, class: Class, bytes: usize) -> bool {
         let wanted = self.held(class) + bytes;
-        wanted <= self.account(class).floor || wanted <= self.limit(class)
+        wanted <= self.floor(class) || wanted <= self.limit(class)
     }
 
     /// True if a class holds over half of its limit.
@@ -174,19 +192,25 @@ impl Ledger {
     }
 
     /// Gives the pool a third of the memory that keys leave free. The rest is for the copies and free pages that no charge shows.
-    /// If those have brought the process near its limit, the pool has its least size.
-    pub(super) fn fit_pool(&self, free_bytes: usize, is_near_limit: bool) {
+    pub(super) fn fit_pool(&self, free_bytes: usize, headroom: Headroom) {
         let part = self.memory_bytes / PARTS;
         let usual = (free_bytes.saturating_sub(OVERDRAFT_BYTES) / 3 / part.max(1)).clamp(POOL_PARTS_MIN, POOL_PARTS_MAX) * part;
         if usual != self.usual_pool.load(Relaxed) {
             self.usual_pool.store(usual, Relaxed);
         }
 
-        if is_near_limit != self.is_near_limit.load(Relaxed) {
-            self.is_near_limit.store(is_near_limit, Relaxed);
+        // Every request reads these, so their cache line is written only for a change.
+        for (flag, value) in [(&self.is_near_limit, headroom != Headroom::Ample), (&self.is_exhausted, headroom == Headroom::Exhausted)] {
+            if flag.load(Relaxed) != value {
+                flag.store(value, Relaxed);
+            }
         }
 
-        let pool = if is_near_limit { POOL_PARTS_MIN * part } else { usual };
+        let pool = match headroom {
+            Headroom::Ample => usual,
+            Headroom::Low => POOL_PARTS_MIN * part,
+            Headroom::Exhausted => 0,
+        };
         if pool != self.pool.load(Relaxed) && self.pool.swap(pool, SeqCst) < pool {
             self.released.notify_waiters();
         }
@@ -207,14 +231,16 @@ impl Ledger {
 
         let _waiter = Waiter::new(self);
         let _turn = self.overdraft_turn.lock().await;
-        let repaid = async {
-            while let released = self.released.notified()
-                && self.is_pacing()
-            {
-                released.await;
+        let began = Instant::now();
+        while let released = self.released.notified()
+            && self.is_pacing()
+            && began.elapsed() < if self.is_exhausted.load(Relaxed) { EXHAUSTED_INTERVAL } else { OVERDRAFT_INTERVAL }
+        {
+            if began.elapsed() >= SHORTAGE_DELAY {
+                self.report_shortage();
             }
-        };
-        let _ = timeout(OVERDRAFT_INTERVAL, repaid).await;
+            let _ = timeout(OVERDRAFT_INTERVAL, released).await;
+        }
     }
 
     /// Completes when somebody has waited for memory for a while.
@@ -289,9 +315,21 @@ impl Ledger {
         self.held(class) == own && (own + bytes <= ORDINARY_BYTES_MAX || is_pool_half_free())
     }
 
-    /// True if the process is near its limit, and the charges exceed the pool even without the caller's `own` bytes.
+    /// True if the process is too near its limit for an overdraft beside the charges, without the caller's `own` bytes.
+    #[inline]
     fn is_overdrawn(&self, own: usize) -> bool {
+        if self.is_exhausted.load(Relaxed) {
+            // Keys alone may exhaust the headroom, and one request may need two classes.
+            return self.total().saturating_sub(self.held(Class::Internal) + own) > ORDINARY_BYTES_MAX;
+        }
         self.is_near_limit.load(Relaxed) && self.drawn().saturating_sub(own) > self.pool.load(Relaxed)
+    }
+
+    /// The part of a class's floor that it may fill now.
+    #[inline]
+    fn floor(&self, class: Class) -> usize {
+        let floor = self.account(class).floor;
+        if self.is_exhausted.load(Relaxed) { floor / EXHAUSTED_FLOOR_SHARE } else { floor }
     }
 
     #[inline]

@@ -20,7 +20,7 @@ fn the_floors_and_the_least_pool_fit_beside_the_keys_of_a_full_peer() {
 fn a_class_that_takes_the_whole_pool_leaves_the_others_their_floors() {
     for (free_mib, responses) in [(128, 32), (60, 14), (0, 8)] {
         let ledger = Ledger::new(128 * MIB);
-        ledger.fit_pool(free_mib * MIB, false);
+        ledger.fit_pool(free_mib * MIB, Headroom::Ample);
         let held = [Class::Responses, Class::Requests, Class::Pages].map(|class| fill(&ledger, class, MIB));
         assert_eq!((held[0].len(), held[2].len()), (responses, 2));
         drop(held);
@@ -31,7 +31,7 @@ fn a_class_that_takes_the_whole_pool_leaves_the_others_their_floors() {
 #[test]
 fn only_one_very_large_charge_exceeds_the_pool() {
     let ledger = Ledger::new(128 * MIB);
-    ledger.fit_pool(128 * MIB, true);
+    ledger.fit_pool(128 * MIB, Headroom::Low);
     let mut batch = ledger.try_take(Class::Batches, MIB).unwrap();
     assert!(batch.try_set(16 * MIB));
     assert!(ledger.try_take(Class::Requests, 16 * MIB).is_none());
@@ -45,9 +45,25 @@ async fn near_the_limit_an_overdraft_waits_for_the_others_but_not_without_end() 
     let _batch = ledger.charge(Class::Batches, 40 * MIB);
     assert!(ledger.try_take(Class::Requests, 3 * MIB).is_some());
 
-    ledger.fit_pool(128 * MIB, true);
+    ledger.fit_pool(128 * MIB, Headroom::Low);
     assert!(ledger.try_take(Class::Requests, MIB).is_some() && ledger.try_take(Class::Requests, 3 * MIB).is_none());
     assert_eq!(ledger.take(Class::Requests, 3 * MIB).await.unwrap().bytes(), 3 * MIB);
+}
+
+#[tokio::test]
+async fn without_headroom_large_buffers_wait_for_the_others_and_small_ones_do_not() {
+    let ledger = Ledger::new(128 * MIB);
+    ledger.fit_pool(0, Headroom::Exhausted);
+    let stalled = [Class::Responses, Class::Native].map(|class| ledger.try_take(class, 3 * MIB).unwrap());
+    assert!(ledger.try_take(Class::SmallResponses, 100_000).is_some());
+
+    let mut waiting = Box::pin(ledger.take(Class::Requests, MIB));
+    tokio::select! {
+        biased;
+        _ = &mut waiting => panic!("there is no room"),
+        () = ledger.shortage() => drop(stalled),
+    }
+    assert_eq!(waiting.await.unwrap().bytes(), MIB);
 }
 
 #[test]

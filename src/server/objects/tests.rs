@@ -113,7 +113,7 @@ async fn an_upload_from_an_object_needs_one_admission() {
 async fn streams_stay_within_their_limit_in_the_ledger() {
     for (free_mib, limit_mib) in [(0, 16), (120, 36)] {
         let ledger = Ledger::new(256 << 20);
-        ledger.fit_pool(free_mib << 20, false);
+        ledger.fit_pool(free_mib << 20, crate::server::ledger::Headroom::Ample);
         let (budget, mut admitted) = (Budget::new(ledger.clone()), Vec::new());
         while let Ok(reservation) = tokio::time::timeout(Duration::ZERO, budget.reserve(Direction::Download, CHUNK_BYTES)).await {
             admitted.push(reservation.unwrap());
