@@ -1145,6 +1145,10 @@ rules! {
     CopyClosesUnchecked("copy_closes_unchecked", "ops", Gate),
     /// The copy of a partition never asks the proposer to hold its transactions.
     CopyNeverHolds("copy_never_holds", "ops", Gate),
+    /// A reopened copy closes without a reading of the mark, although keys have changed.
+    ReopenedCopyStaysClosed("reopened_copy_stays_closed", "ops", Gate),
+    /// A resumed copy counts a comparison from before its first reading of the mark.
+    ResumedCopyIsCurrent("resumed_copy_is_current", "ops", Gate),
     /// A proposer keeps its mark while another one runs transactions.
     MarkIgnoresOtherProposers("mark_ignores_other_proposers", "consensus", Gate),
     /// The feed asks only the owners that serve reads during a ring change.

@@ -4,13 +4,15 @@
 //! transaction of several keys writes. The copy is *closed* once it has caught up between two readings of the same mark: the first
 //! reading has committed all earlier transactions, and the second shows that there were no others. If that fails repeatedly, the
 //! first reading asks the proposer to *hold* transactions until the second. Only progress depends on that.
+//!
+//! A continuous backup or a mirror *reopens* the copy again and again. The last reading then serves as the first of the next closing.
 
 use super::{FeedBackend, Follower, Part, Retry, unexpected_reply};
 use crate::broken::{mutant, unless_mutant};
 use crate::message::changes::Subject;
 use crate::message::{Condition, Failure, FailureKind, KeyStep, TransactionRequest, Value};
 use crate::ops::Runtime;
-use crate::ring::partition_of;
+use crate::ring::{PartitionId, partition_of};
 use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -22,7 +24,7 @@ const EMPTY_PAGES_MAX: u32 = 8;
 /// Further listings count against the patience. One listing alone may take longer than that.
 const FREE_RESETS: u32 = 8;
 
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct PartitionCopy {
     follower: Follower,
     /// A key of the partition and of the subject, which need not exist.
@@ -48,11 +50,17 @@ enum Stage {
     },
     /// It catches up after a pause, so that a hold will be short.
     Draining,
-    Closed,
+    Closed {
+        mark: i64,
+    },
+    /// It has been reopened, and no key has changed yet. If none does, it needs no reading to close.
+    Unchanged {
+        mark: i64,
+    },
 }
 
 /// Counts one kind of setback, and paces those that are not free.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 struct Setbacks {
     count: u32,
     retry: Option<Retry>,
@@ -91,6 +99,11 @@ impl PartitionCopy {
         probes(subject, partition_count).into_iter().map(copy).collect()
     }
 
+    /// The partition that it copies.
+    pub fn partition(&self, partition_count: u16) -> PartitionId {
+        partition_of(&self.probe, partition_count)
+    }
+
     /// Replaces the retries.
     pub(crate) fn retrying(self, patience: Retry) -> PartitionCopy {
         PartitionCopy { patience, ..self }
@@ -105,10 +118,31 @@ impl PartitionCopy {
     pub fn refresh(&mut self, key: &[u8]) {
         self.follower.refresh_at(key, Some(0));
         self.as_of_ms = None;
-        if matches!(self.stage, Stage::Closed) {
-            self.failed_closings = Setbacks::default();
+        if matches!(self.stage, Stage::Closed { .. }) {
             self.begin(Stage::Draining);
         }
+    }
+
+    /// Lets a closed copy catch up with later changes, and close again.
+    pub fn reopen(&mut self) {
+        if let Stage::Closed { mark } = self.stage {
+            self.begin(Stage::Unchanged { mark });
+        }
+    }
+
+    /// The cursor after the last page. It is empty if the next page begins a listing.
+    pub fn cursor(&self) -> &Bytes {
+        &self.follower.request.cursor
+    }
+
+    /// Continues from the cursor after any page, also one of another process, with new patience. Call this after a failure.
+    pub fn resume(&mut self, cursor: Bytes) {
+        // The next page may end a round of comparisons from before the reading of the mark.
+        let is_in_round = unless_mutant!(ResumedCopyIsCurrent, !cursor.is_empty(), false);
+        self.follower.request.cursor = cursor;
+        self.as_of_ms = None;
+        self.forget_setbacks();
+        self.begin(if is_in_round { Stage::Draining } else { Stage::Opening });
     }
 
     /// The next page to apply. `None` once the copy is closed.
@@ -122,8 +156,9 @@ impl PartitionCopy {
                 }
                 Stage::Open { mark } if has_caught_up => self.close(backend, mark).await?,
                 Stage::Draining if has_caught_up => self.begin(Stage::Opening),
-                Stage::Open { .. } | Stage::Draining => return self.read_page(backend).await.map(Some),
-                Stage::Closed => return Ok(None),
+                Stage::Unchanged { mark } if has_caught_up => self.begin(Stage::Closed { mark }),
+                Stage::Open { .. } | Stage::Draining | Stage::Unchanged { .. } => return self.read_page(backend).await.map(Some),
+                Stage::Closed { .. } => return Ok(None),
             }
         }
     }
@@ -134,11 +169,17 @@ impl PartitionCopy {
         self.empty_pages = Setbacks::default();
     }
 
+    fn forget_setbacks(&mut self) {
+        self.failed_closings = Setbacks::default();
+        self.resets = Setbacks::default();
+    }
+
     async fn close(&mut self, backend: &impl FeedBackend, mark: i64) -> Result<(), Failure> {
         let mut is_closed = self.read_mark(backend, Condition::MarkAndRelease).await? == mark;
         mutant!(CopyClosesUnchecked, is_closed = true);
         if is_closed {
-            self.begin(Stage::Closed);
+            self.forget_setbacks();
+            self.begin(Stage::Closed { mark });
             return Ok(());
         }
 
@@ -163,6 +204,11 @@ impl PartitionCopy {
         let reply = self.patience.clone().run(runtime, || backend.changes(request.clone())).await?;
         let page = self.follower.on_reply(reply, runtime.wall_ms());
         self.as_of_ms = page.as_of_ms;
+        if let Stage::Unchanged { mark } = self.stage
+            && unless_mutant!(ReopenedCopyStaysClosed, page.is_reset || !page.events.is_empty(), false)
+        {
+            self.stage = Stage::Open { mark };
+        }
 
         if page.cursor.is_empty() {
             let reason = "its keys change faster than the peers can log them; give the peers more --memory";

@@ -1365,6 +1365,11 @@ pub const DIRECTED: &[Directed] = &[
         run: copies::rival_writes_between_two_marks,
         detects: &[Rule::MarkIgnoresOtherProposers],
     },
+    Directed {
+        name: "a transaction interrupts a follower",
+        run: copies::follower_is_interrupted,
+        detects: &[Rule::ReopenedCopyStaysClosed, Rule::ResumedCopyIsCurrent],
+    },
     Directed { name: "peers restart in turn beside consumers", run: changes::peers_restart_in_turn, detects: &[] },
     Directed { name: "the members change beside consumers", run: changes::members_change, detects: &[] },
     Directed {

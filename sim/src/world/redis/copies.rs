@@ -22,7 +22,19 @@ pub(crate) const TAG: &str = "group";
 pub(crate) const ALL_KEYS: u8 = 0b1111;
 const PATIENCE: Duration = Duration::from_secs(3);
 
+/// The transactions of the group, and the copy that follows them.
+#[derive(Default)]
+pub(super) struct GroupHistory {
+    /// The ids of the acknowledged transactions, in that order.
+    acknowledged: Vec<u64>,
+    /// So many of the first had been acknowledged before another of them began.
+    overwritten: usize,
+    /// As a follower has saved it last.
+    saved: Option<GroupCopy>,
+}
+
 /// A copy, and the values that it has of the group.
+#[derive(Clone)]
 pub(crate) struct GroupCopy {
     copy: PartitionCopy,
     values: BTreeMap<Bytes, Vec<Bytes>>,
@@ -68,6 +80,16 @@ impl GroupCopy {
         Ok(true)
     }
 
+    /// Goes on as the next round of a follower does.
+    pub fn reopen(&mut self) {
+        self.copy.reopen();
+    }
+
+    /// Goes on as a new process does, which has only the cursor.
+    pub fn restart(&mut self) {
+        self.copy.resume(self.copy.cursor().clone());
+    }
+
     pub async fn close(mut self, frontend: &Frontend) -> Result<GroupCopy, Failure> {
         while self.advance(frontend).await? {}
         Ok(self)
@@ -84,16 +106,27 @@ impl GroupCopy {
         };
         (!is_whole).then(|| Violation::new("backup", format!("a closed copy has torn or lost a transaction: {:?}", self.values)))
     }
+
+    /// Backup oracle: a closed copy has no transaction that had been overwritten when it began to catch up.
+    fn check_age(&self, overwritten: &[u64]) -> Option<Violation> {
+        let is_stale = |value: &Bytes| overwritten.iter().any(|id| value[1..] == id.to_le_bytes());
+        let stale = self.values.values().flatten().any(is_stale);
+        stale.then(|| Violation::new("backup", format!("a closed copy lacks an acknowledged transaction: {:?}", self.values)))
+    }
 }
 
 impl World {
     pub(super) fn start_regrouping(&mut self, node: usize, rng: &mut SimRng, on_end: impl FnOnce(&mut World) + 'static) {
         let bits = rng.between(1, ALL_KEYS.into()) as u8;
         let ids = Vec::from_iter((0..rng.between(1, 4)).map(|_| rng.next_u64()));
+        let earlier = self.redis.group.acknowledged.len();
         let body = async move |task: Task| {
             for id in ids {
                 if regroup(&Frontend::new(task.clone()), bits, id).await.is_ok() {
-                    task.effect(|world| world.redis.has_group = true);
+                    task.effect(move |world| {
+                        world.redis.group.acknowledged.push(id);
+                        world.redis.group.overwritten = world.redis.group.overwritten.max(earlier);
+                    });
                 }
             }
         };
@@ -101,24 +134,53 @@ impl World {
     }
 
     pub(super) fn start_copy(&mut self, node: usize, rng: &mut SimRng, on_end: impl FnOnce(&mut World) + 'static) {
-        let copy = GroupCopy::new(self.plan.partitions, *rng.pick(&[2, 1_000]));
-        let may_be_empty = !self.redis.has_group;
+        let new = GroupCopy::new(self.plan.partitions, *rng.pick(&[2, 1_000]));
+        let GroupHistory { acknowledged, overwritten, saved } = &self.redis.group;
+        let (may_be_empty, overwritten) = (acknowledged.is_empty(), *overwritten);
+        let mut copy = saved.clone().filter(|_| rng.chance(0.5)).unwrap_or(new);
+        if rng.chance(0.5) {
+            copy.restart()
+        } else {
+            copy.reopen()
+        }
+
+        // A follower may be killed after any page. It then has no closing, and its successor restarts.
+        let pages_max = if rng.chance(0.3) { rng.between(1, 6) } else { u64::MAX };
         let body = async move |task: Task| {
-            let Ok(copy) = copy.close(&Frontend::new(task.clone())).await else { return };
-            task.effect(move |world| {
-                world.stats.closed_copies += 1;
-                if !world.has_lost_majority(world.partition_of(TAG.as_bytes())) {
-                    world.violations.extend(copy.check(may_be_empty));
+            let frontend = Frontend::new(task.clone());
+            for _ in 0..pages_max {
+                match copy.advance(&frontend).await {
+                    Ok(true) => {}
+                    Ok(false) => return task.effect(move |world| world.on_closed_copy(copy, may_be_empty, overwritten)),
+                    Err(_) => break,
                 }
-            });
+            }
+            copy.restart();
+            task.effect(move |world| world.redis.group.saved = Some(copy));
         };
         self.spawn_then(node, body, on_end);
+    }
+
+    fn on_closed_copy(&mut self, copy: GroupCopy, may_be_empty: bool, overwritten: usize) {
+        self.stats.closed_copies += 1;
+        if !self.has_lost_majority(self.partition_of(TAG.as_bytes())) {
+            self.violations.extend(copy.check(may_be_empty));
+            self.violations.extend(copy.check_age(&self.redis.group.acknowledged[..overwritten]));
+        }
+        self.redis.group.saved = Some(copy);
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_copy_must_not_have_an_overwritten_transaction() {
+        let values = [(group()[0].clone(), vec![Bytes::from_static(b"\x01\x07\0\0\0\0\0\0\0")])].into();
+        let copy = GroupCopy { values, ..GroupCopy::new(1, 1) };
+        assert!(copy.check_age(&[6]).is_none() && copy.check_age(&[6, 7]).is_some());
+    }
 
     #[test]
     fn a_copy_must_have_all_keys_of_one_transaction_and_no_others() {

@@ -80,8 +80,7 @@ pub(super) struct Redis {
     numbers: Vec<Rc<Number>>,
     sessions: Vec<Rc<SessionKey>>,
     tenants: Vec<DeletedTenant>,
-    /// True once a transaction of the regrouping clients has been acknowledged.
-    has_group: bool,
+    group: copies::GroupHistory,
     models: Vec<Model>,
     /// The model of each expiry client's current key.
     current_models: BTreeMap<usize, usize>,
