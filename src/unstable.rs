@@ -158,6 +158,7 @@ pub mod object {
 }
 
 pub mod backup {
+    pub use crate::backup::log::{Checkpoint, Listing, LogReader, LogRecord, LogStart, LogWriter, Position, Scope};
     pub use crate::backup::{BLOCK_BYTES, BlockWriter, Copies, Encoder, Losses, Origin, ReadError, Reader, Record, check_blocks};
 
     /// The number of keys that a backup of these copies saves of a serial database. `None` if that backup is partial or fails.

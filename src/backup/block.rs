@@ -18,12 +18,30 @@ pub(crate) const FORMAT_CURRENT: u32 = 7;
 /// The most that a block may hold, before compression.
 pub const BLOCK_BYTES: usize = 1 << 20;
 
-const MAGIC: [u8; 8] = *b"HENGEBAK";
 /// Exceeds the worst case of compression.
 const COMPRESSED_BYTES_MAX: usize = 2 * BLOCK_BYTES;
 /// The fastest regular level, so that one core keeps up with the cluster.
 const ZSTD_LEVEL: i32 = 1;
 const HEADER_BYTES: usize = 16;
+
+/// The start of a file's header, and the newest of its formats.
+#[derive(Clone, Copy)]
+pub(super) struct FileKind {
+    magic: [u8; 8],
+    format: u32,
+}
+
+impl FileKind {
+    pub const BACKUP: FileKind = FileKind { magic: *b"HENGEBAK", format: FORMAT_CURRENT };
+    pub const LOG: FileKind = FileKind { magic: *b"HENGELOG", format: 1 };
+}
+
+/// The end of a block, from which a file can be continued.
+#[derive(Clone, Copy)]
+pub(crate) struct BlockEnd {
+    pub offset: u64,
+    pub checksum: u64,
+}
 
 /// Compresses and frames a stream of records.
 pub struct BlockWriter<W> {
@@ -42,9 +60,23 @@ impl<W: Write> BlockWriter<W> {
         BlockWriter::with_format(output, FORMAT)
     }
 
-    pub(crate) fn with_format(mut output: W, format: u32) -> io::Result<BlockWriter<W>> {
-        output.write_all(&header(MAGIC, format))?;
-        Ok(BlockWriter { output, compressor: zstd::bulk::Compressor::new(ZSTD_LEVEL)?, checksum: 0, written: HEADER_BYTES as u64 })
+    pub(crate) fn with_format(output: W, format: u32) -> io::Result<BlockWriter<W>> {
+        BlockWriter::of_kind(output, FileKind { format, ..FileKind::BACKUP })
+    }
+
+    pub(super) fn of_kind(mut output: W, kind: FileKind) -> io::Result<BlockWriter<W>> {
+        output.write_all(&header(kind.magic, kind.format))?;
+        BlockWriter::after(output, BlockEnd { offset: HEADER_BYTES as u64, checksum: 0 })
+    }
+
+    /// Continues a file, whose output is at the end of a block.
+    pub(crate) fn after(output: W, end: BlockEnd) -> io::Result<BlockWriter<W>> {
+        Ok(BlockWriter {
+            output,
+            compressor: zstd::bulk::Compressor::new(ZSTD_LEVEL)?,
+            checksum: end.checksum,
+            written: end.offset,
+        })
     }
 
     /// Writes bytes of the stream, as one or more blocks.
@@ -58,8 +90,17 @@ impl<W: Write> BlockWriter<W> {
 
     /// Marks the backup as finished. Returns the output and the number of bytes written to it.
     pub fn finish(mut self) -> io::Result<(W, u64)> {
-        self.write_block(&[])?;
+        self.write_end()?;
         Ok((self.output, self.written))
+    }
+
+    pub(crate) fn write_end(&mut self) -> io::Result<()> {
+        self.write_block(&[])
+    }
+
+    /// The end of the last block.
+    pub(crate) fn end(&self) -> BlockEnd {
+        BlockEnd { offset: self.written, checksum: self.checksum }
     }
 
     fn write_block(&mut self, compressed: &[u8]) -> io::Result<()> {
@@ -75,7 +116,7 @@ impl<W: Write> BlockWriter<W> {
 /// # Errors
 /// If it is not.
 pub fn check_blocks(input: impl Read) -> Result<(), ReadError> {
-    let mut blocks = BlockReader::open(input)?;
+    let mut blocks = BlockReader::open(input, FileKind::BACKUP)?;
     while blocks.next_compressed()? {}
     Ok(())
 }
@@ -92,13 +133,13 @@ pub(super) struct BlockReader<R> {
 }
 
 impl<R: Read> BlockReader<R> {
-    pub fn open(input: R) -> Result<BlockReader<R>, ReadError> {
+    pub fn open(input: R, kind: FileKind) -> Result<BlockReader<R>, ReadError> {
         let mut blocks = BlockReader { input, buffer: Vec::new(), checksum: 0, block_offset: 0, offset: 0, format: 0 };
         match blocks.read_header() {
             Err(ReadError::Io(error)) => Err(error.into()),
-            _ if blocks.buffer.iter().zip(MAGIC).any(|(byte, expected)| *byte != expected) => Err(ReadError::NotABackup),
-            Ok((_, format @ FORMAT..=FORMAT_CURRENT)) => Ok(BlockReader { format, ..blocks }),
-            Ok((_, format)) => Err(ReadError::Newer(format)),
+            _ if blocks.buffer.iter().zip(kind.magic).any(|(byte, expected)| *byte != expected) => Err(ReadError::NotABackup),
+            Ok((_, format)) if (FORMAT..=kind.format).contains(&format) => Ok(BlockReader { format, ..blocks }),
+            Ok((_, format)) => Err(ReadError::Newer(format, kind.format)),
             Err(error) => Err(error),
         }
     }
@@ -113,6 +154,11 @@ impl<R: Read> BlockReader<R> {
     pub fn next(&mut self) -> Result<Option<Vec<u8>>, ReadError> {
         let block = self.next_compressed()?.then(|| zstd::bulk::decompress(&self.buffer, BLOCK_BYTES)).transpose();
         block.map_err(|error| self.damaged(format!("it cannot be decompressed ({error})")))
+    }
+
+    /// The end of the current block.
+    pub fn end(&self) -> BlockEnd {
+        BlockEnd { offset: self.offset, checksum: self.checksum }
     }
 
     /// An error in the current block.

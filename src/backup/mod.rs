@@ -1,18 +1,20 @@
-//! The backup file format, and the offline merge of data directories. See `spec/backup-format.md`.
+//! The formats of a backup file and of a continuous backup, and the offline merge of data directories. See `spec/backup-format.md`.
 //!
 //! A backup is a stream of records (`record`), cut into compressed blocks with chained checksums (`block`). It is written and read
 //! in one pass, so it can go through a pipe.
 
 mod block;
 mod copies;
+pub mod log;
 mod reader;
 mod record;
 mod serial;
+mod stream;
 #[cfg(test)]
 mod tests;
 
-pub(crate) use block::FORMAT_CURRENT;
 pub use block::{BLOCK_BYTES, BlockWriter, check_blocks};
+pub(crate) use block::{BlockEnd, FORMAT_CURRENT};
 pub use copies::{Copies, CopiesError};
 pub use reader::{Reader, Record};
 pub use record::{Encoder, Losses, Origin, Totals};
@@ -28,8 +30,8 @@ pub enum ReadError {
     #[error("is not a henge backup, or its first bytes are damaged")]
     NotABackup,
     /// The file has a format that this release does not know.
-    #[error("has backup format {0}, and this release reads only formats up to {FORMAT_CURRENT}; use a newer henge")]
-    Newer(u32),
+    #[error("has backup format {0}, and this release reads only formats up to {1}; use a newer henge")]
+    Newer(u32, u32),
     /// The file ends early, after this many bytes.
     #[error("is unfinished: it ends at byte {0}, so the backup or a copy of it was interrupted")]
     Unfinished(u64),

@@ -1,9 +1,10 @@
 //! Reads and validates the records of an untrusted backup.
 
-use super::block::{BlockReader, FORMAT_BUCKET, FORMAT_LIBRARIES, FORMAT_SERIAL};
+use super::block::{BlockReader, FORMAT_BUCKET, FORMAT_LIBRARIES, FORMAT_SERIAL, FileKind};
 use super::record::{BUCKET, CANCEL, DATA, END, KEY, LIBRARY, SERIAL, START};
+use super::stream::Stream;
 use super::{Losses, Origin, ReadError, Totals};
-use crate::limits::{KEY_BYTES_MAX, RECORD_BYTES_MAX, VALUE_BYTES_MAX};
+use crate::limits::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
 use crate::message::bucket_key::bucket_of_prefix;
 use crate::message::{DatabaseId, KeySnapshot, Manifest, SnapshotError, Verifier, is_internal_key};
 use crate::ring::ClusterId;
@@ -85,7 +86,7 @@ impl<R: Read> Reader<R> {
     /// # Errors
     /// If it is invalid.
     pub fn open(input: R) -> Result<Reader<R>, ReadError> {
-        let mut stream = Stream { blocks: BlockReader::open(input)?, block: Bytes::new() };
+        let mut stream = Stream::new(BlockReader::open(input, FileKind::BACKUP)?);
         let (tag, mut body) = stream.record()?;
         let (START, Ok(cluster), Ok(started_ms), ..=KEY_BYTES_MAX) =
             (tag, body.try_get_u128_le(), body.try_get_u64_le(), body.len())
@@ -175,7 +176,7 @@ impl<R: Read> Reader<R> {
     /// Requires: the last record was a key.
     pub(crate) fn fork<S>(&self, open_at: impl FnOnce(u64) -> S) -> Reader<S> {
         Reader {
-            stream: Stream { blocks: self.stream.blocks.fork(open_at), block: self.stream.block.clone() },
+            stream: self.stream.fork(open_at),
             origin: self.origin.clone(),
             bucket: self.bucket.clone(),
             totals: self.totals,
@@ -256,42 +257,4 @@ fn decode_bucket(origin: &Origin, tag: u8, packed: &Bytes) -> Option<Bucket> {
     let snapshot = KeySnapshot::decode(packed).ok()?;
     let is_valid = tag == BUCKET && snapshot.objects().next().is_none();
     is_valid.then_some(Bucket { key, snapshot })
-}
-
-/// The contents of all blocks, joined.
-struct Stream<R> {
-    blocks: BlockReader<R>,
-    /// The unread part of the current block.
-    block: Bytes,
-}
-
-impl<R: Read> Stream<R> {
-    /// The tag and body of the next record.
-    fn record(&mut self) -> Result<(u8, Bytes), ReadError> {
-        let mut header = self.take(1 + size_of::<u32>())?;
-        match (header.get_u8(), header.get_u32_le() as usize) {
-            // A copy, because a small record would keep its whole block in memory.
-            (tag, length @ ..=RECORD_BYTES_MAX) => Ok((tag, Bytes::copy_from_slice(&self.take(length)?))),
-            (_, length) => Err(self.blocks.damaged(format!("a record of {length} bytes is over the limit"))),
-        }
-    }
-
-    fn take(&mut self, length: usize) -> Result<Bytes, ReadError> {
-        if length <= self.block.len() {
-            return Ok(self.block.split_to(length));
-        }
-        // It grows with the data, so a false length allocates nothing.
-        let mut joined = Vec::new();
-        while joined.len() < length {
-            if self.block.is_empty() {
-                self.block = self.blocks.next()?.ok_or_else(|| self.blocks.damaged("its last record is missing"))?.into();
-            }
-            joined.extend_from_slice(&self.block.split_to(self.block.len().min(length - joined.len())));
-        }
-        Ok(joined.into())
-    }
-
-    fn is_at_end(&mut self) -> Result<bool, ReadError> {
-        Ok(self.block.is_empty() && self.blocks.next()?.is_none())
-    }
 }

@@ -109,7 +109,7 @@ fn a_missing_or_repeated_block_and_trailing_data_are_damage() {
 #[test]
 fn a_later_format_is_not_taken_for_damage() {
     let fields = b"HENGEBAK\x08\0\0\0";
-    assert!(matches!(read_all(&[&fields[..], &crc32c::crc32c(fields).to_le_bytes()].concat()), Err(ReadError::Newer(8))));
+    assert!(matches!(read_all(&[&fields[..], &crc32c::crc32c(fields).to_le_bytes()].concat()), Err(ReadError::Newer(8, _))));
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! Backups: whole files, and the records inside intact blocks.
+//! Backups and the logs of continuous backups: whole files, and the records inside intact blocks.
 
 use super::super::{Outcome, Probe, Target, outcome_class};
 use super::frames::DICTIONARY;
@@ -8,6 +8,7 @@ use super::{no_fix_up, no_structure};
 use bytes::Bytes;
 use henge::message::ClusterId;
 use henge::unstable::backup::{BLOCK_BYTES, BlockWriter, Encoder, Losses, Origin, ReadError, Reader, Record, check_blocks};
+use henge::unstable::backup::{Checkpoint, Listing, LogReader, LogRecord, LogStart, LogWriter, Position, Scope};
 use henge::unstable::message::{KeySnapshot, Manifest};
 use henge::unstable::vclock::{Actor, Dot, DotSet, Entry, ExpiresAt, Kind, Leaf, Path, Timestamp, leaves_from_json, render};
 
@@ -28,6 +29,8 @@ pub(super) fn targets() -> Vec<Target> {
             ..target("backup-files", || streams().iter().map(|stream| file_of(stream)).collect(), check_file)
         },
         target("backup-records", streams, check_records),
+        Target { fix_up: |file| fix_checksums(file), ..target("backup-log-files", || vec![log_of(&log_stream())], check_log) },
+        target("backup-log-records", || vec![log_stream()], |stream, probe| check_log(&log_of(stream), probe)),
     ]
 }
 
@@ -133,4 +136,57 @@ fn check_snapshot(snapshot: &KeySnapshot) -> Result<(), String> {
     }
     let versions: usize = snapshot.parts(100).iter().map(|part| part.live().len()).sum();
     if versions == snapshot.live().len() { Ok(()) } else { Err(format!("{snapshot:?} loses versions in its parts")) }
+}
+
+/// The contents of a log's blocks, with a record of each kind.
+fn log_stream() -> Vec<u8> {
+    let scope = Scope { cluster: ClusterId(1), partitions: 2, prefix: Some("k".into()) };
+    let start = LogStart { scope, number: 3, previous_checksum: 4, time_ms: 5, base: 2, is_after_base: true };
+    let records = [
+        LogRecord::Listing(0),
+        LogRecord::Key("key".into(), "snapshot".into()),
+        LogRecord::Objects("key".into(), "snapshot".into()),
+        LogRecord::Gone("key".into()),
+        LogRecord::SerialPart(1, "part".into()),
+        LogRecord::SerialRecord(1, vec!["entry".into()]),
+        LogRecord::Libraries(vec!["source".into()]),
+        LogRecord::Bucket(None),
+        LogRecord::Closed(2),
+        LogRecord::Position(1, Position { cursor: "cursor".into(), unsettled: vec!["key".into()] }, Listing::Begun),
+        LogRecord::Checkpoint(Checkpoint { as_of_ms: 6, time_ms: 7 }),
+    ];
+    let bodies = [rmp_serde::to_vec(&start)].into_iter().chain(records.iter().map(rmp_serde::to_vec));
+    let frame = |body: Vec<u8>| [&[0][..], &(body.len() as u32).to_le_bytes(), &body].concat();
+    bodies.flat_map(|body| frame(body.expect("they serialize"))).collect()
+}
+
+fn log_of(stream: &[u8]) -> Vec<u8> {
+    let mut file = file_of(stream);
+    file[..8].copy_from_slice(b"HENGELOG");
+    let crc = crc32c::crc32c(&file[..12]);
+    file[12..16].copy_from_slice(&crc.to_le_bytes());
+    file
+}
+
+fn read_log(file: &[u8]) -> Result<(LogStart, Vec<LogRecord>), ReadError> {
+    let mut reader = LogReader::open(file)?;
+    let records = std::iter::from_fn(|| reader.read().transpose()).collect::<Result<_, _>>()?;
+    Ok((reader.start().clone(), records))
+}
+
+/// The records of an accepted log, with a last checkpoint, are read back from a new one.
+fn check_log(input: &[u8], probe: &mut Probe) -> Result<Outcome, String> {
+    let (start, mut records) = match probe.decode(|| read_log(input)) {
+        Ok(read) => read,
+        Err(error) => return Ok(rejected(&error)),
+    };
+    records.push(LogRecord::Checkpoint(Checkpoint::default()));
+
+    let mut file = Vec::new();
+    let mut writer = LogWriter::new(&mut file, &start).expect("memory is writable");
+    records.iter().try_for_each(|record| writer.push(record)).and_then(|()| writer.finish()).expect("memory is writable");
+    match read_log(&file) {
+        Ok(read) if read == (start, records.clone()) => Ok(Outcome::Accepted(outcome_class("log", &[records.len()]))),
+        other => Err(format!("{records:?} are read back as {other:?}")),
+    }
 }
