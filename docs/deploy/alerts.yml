@@ -198,6 +198,14 @@ groups:
           description: >-
             Read the log of the backup job. This rule is silent until the cluster has had its first backup.
 
+      - alert: HengeFollowerBehind
+        expr: min by (job, follower) (henge_follower_lag_seconds) > 300
+        labels: { severity: warning }
+        annotations:
+          summary: "The {{ $labels.follower }} of {{ $labels.job }} is over five minutes behind"
+          description: >-
+            It has stopped, or cannot keep up. Read its log. If it has ended for good, run `henge cluster forget-follower`.
+
       - alert: HengeDiskSlow
         expr: histogram_quantile(0.99, rate(henge_log_write_seconds_bucket[5m])) > 0.5
         for: 15m

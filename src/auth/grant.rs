@@ -188,9 +188,9 @@ impl<'a> Action<'a> {
     pub fn of_admin_request(request: &AdminRequest) -> Action<'static> {
         match request {
             AdminRequest::Inspect | AdminRequest::RoundTrips | AdminRequest::Options | AdminRequest::Counters => Action::Status,
-            AdminRequest::Time | AdminRequest::Warnings => Action::Status,
+            AdminRequest::Time | AdminRequest::Warnings | AdminRequest::Followers => Action::Status,
             AdminRequest::Activity(_) => Action::Supervise,
-            AdminRequest::BackupCompleted => Action::Unlimited(Rights::Read),
+            AdminRequest::BackupCompleted | AdminRequest::Follower(..) => Action::Unlimited(Rights::Read),
             AdminRequest::JournalTail(database) => match JOURNAL_HEADS.get(usize::from(*database)) {
                 Some(head) => Action::Read(head),
                 None => Action::Unlimited(Rights::Read),

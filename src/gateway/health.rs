@@ -84,6 +84,12 @@ impl Health {
         self.warnings.extend(advise(texts, "read this peer's log, and see Errors and limits in docs/use/scripts.md"));
     }
 
+    /// Adds the warnings about continuous backups and mirrors.
+    #[cfg(feature = "cli")]
+    pub(crate) fn add_stopped_followers(&mut self, warnings: Vec<String>) {
+        self.warnings.extend(advise(warnings, "read its log; if it has ended for good, run `henge cluster forget-follower NAME`"));
+    }
+
     /// Adds a warning for each option whose values differ. `peers` are names with their options.
     pub(crate) fn compare_options<'a>(&mut self, peers: impl Iterator<Item = (&'a str, &'a SharedOptions)>) {
         let mut by_option: BTreeMap<&str, BTreeMap<&str, Vec<&str>>> = BTreeMap::new();

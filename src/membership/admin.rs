@@ -36,6 +36,11 @@ pub enum AdminRequest {
     Warnings,
     /// Returns [`AdminReply::JournalTail`] for the serial database with this number.
     JournalTail(u8),
+    /// Reports that the continuous backup or the mirror with this name has the writes up to a time, in Unix milliseconds. `None`
+    /// makes the peer forget it. Returns [`AdminReply::Recorded`].
+    Follower(String, Option<u64>),
+    /// Returns [`AdminReply::Followers`].
+    Followers,
 }
 
 /// The values of a peer's options that must be equal at all peers, by name. One that does not apply to the peer is left out.
@@ -97,6 +102,8 @@ pub enum AdminReply {
     Warnings(Vec<String>),
     /// The ballot that the peer has accepted last in a journal's partition, and that batch's unapplied entries by position.
     JournalTail(Option<Ballot>, BTreeMap<u64, Bytes>),
+    /// The milliseconds by which each continuous backup and mirror is behind, by name.
+    Followers(BTreeMap<String, u64>),
 }
 
 /// One peer's view of the membership, and its own capacity.

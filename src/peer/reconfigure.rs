@@ -29,6 +29,8 @@ impl Peer {
             | AdminRequest::BackupCompleted
             | AdminRequest::Activity(_)
             | AdminRequest::Counters
+            | AdminRequest::Follower(..)
+            | AdminRequest::Followers
             | AdminRequest::Warnings => {
                 self.ring.reply(from, AdminReply::Refused("only `henge serve` answers this request".into()));
             }

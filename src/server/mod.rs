@@ -21,6 +21,7 @@ mod driver;
 mod fd_limit;
 pub mod file_disk;
 pub(crate) mod file_sync;
+mod followers;
 mod frontends;
 mod handshake;
 mod imports;

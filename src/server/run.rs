@@ -8,6 +8,7 @@ use super::disk::DiskThreads;
 use super::driver::{Driver, SharedDriver, Signals};
 use super::fd_limit::connection_limits;
 use super::file_disk::{FileDisk, FileDiskError, is_full};
+use super::followers::Followers;
 use super::frontends::{Frontends, serve_ports};
 use super::handshake::Credentials;
 use super::last_backup::LastBackup;
@@ -111,6 +112,7 @@ async fn serve_local(config: Config, gateways: Vec<Gateway>, ready: impl FnOnce(
     driver.borrow_mut().shared_options = config.shared_options.clone();
     driver.borrow_mut().data_dir = config.dir.clone();
     driver.borrow_mut().last_backup = LastBackup::load(&config.dir);
+    driver.borrow_mut().followers = Followers::load(&config.dir);
     if let Some(collect) = config.collect_free_pages {
         driver.borrow_mut().guard_resident_size(collect);
     }

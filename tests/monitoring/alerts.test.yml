@@ -214,6 +214,17 @@ tests:
 
   - interval: 1m
     input_series:
+      - { series: 'henge_follower_lag_seconds{job="henge", instance="a", follower="backup /b"}', values: 1x20 61+60x20 }
+      - { series: 'henge_follower_lag_seconds{job="henge", instance="b", follower="backup /b"}', values: 1+60x41 }
+    promql_expr_test:
+      - expr: &HengeFollowerBehind >-
+          sum without (alertname, alertstate, severity) (ALERTS{alertname="HengeFollowerBehind", alertstate="firing"})
+        eval_time: 22m
+        exp_samples: []
+      - { expr: *HengeFollowerBehind, eval_time: 30m, exp_samples: [{ labels: '{job="henge", follower="backup /b"}', value: 1 }] }
+
+  - interval: 1m
+    input_series:
       - { series: 'henge_log_write_seconds_bucket{job="henge", instance="a", le="0.5"}', values: 0+100x20 2000x40 }
       - { series: 'henge_log_write_seconds_bucket{job="henge", instance="a", le="1.0"}', values: 0+100x60 }
       - { series: 'henge_log_write_seconds_bucket{job="henge", instance="a", le="+Inf"}', values: 0+100x60 }

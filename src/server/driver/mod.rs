@@ -26,6 +26,7 @@ use super::clock::Clock;
 use super::connection::Connection;
 use super::disk::DiskThreads;
 use super::file_disk::free_bytes;
+use super::followers::Followers;
 use super::frontends::Frontends;
 use super::last_backup::LastBackup;
 use super::ledger::{Charge, Class, Ledger};
@@ -92,6 +93,7 @@ pub(super) struct Driver {
     pub(super) zone_delay: Option<Duration>,
     pub(super) shared_options: SharedOptions,
     pub(super) last_backup: LastBackup,
+    pub(super) followers: Followers,
     pub(super) data_dir: PathBuf,
     links: BTreeMap<MemberId, LinkState>,
     next_link: u64,
@@ -219,6 +221,7 @@ impl Driver {
             zone_delay: None,
             shared_options: SharedOptions::new(),
             last_backup: LastBackup::default(),
+            followers: Followers::default(),
             data_dir: PathBuf::new(),
             links: BTreeMap::new(),
             next_link: 0,
@@ -372,6 +375,7 @@ impl Driver {
             steps: &self.step_metrics,
             // The store measures it only as it writes, and so would miss the files of other programs.
             disk_free_bytes: free_bytes(&self.data_dir),
+            followers: &self.followers,
             last_backup_seconds: self.last_backup.unix_seconds,
             serial: self.frontends.serial_usage().map(AsRef::as_ref),
             is_serial_memory_shared: self.frontends.is_serial_memory_shared(),

@@ -32,6 +32,11 @@ impl Driver {
                 self.last_backup.record(wall_ms() / 1_000);
                 Some(AdminReply::Recorded)
             }
+            AdminRequest::Follower(name, as_of_ms) => {
+                let recorded = self.followers.record(name, *as_of_ms, wall_ms());
+                Some(recorded.map_or_else(AdminReply::Refused, |()| AdminReply::Recorded))
+            }
+            AdminRequest::Followers => Some(AdminReply::Followers(self.followers.lags_ms(wall_ms()))),
             AdminRequest::Activity(span_ms) => Some(AdminReply::Activity(Box::new(self.frontends.monitor().report(*span_ms)))),
             AdminRequest::Counters => Some(AdminReply::Counters(self.counters())),
             AdminRequest::Warnings => Some(AdminReply::Warnings(self.warnings())),

@@ -200,7 +200,9 @@ impl Ledger {
         }
 
         // Every request reads these, so their cache line is written only for a change.
-        for (flag, value) in [(&self.is_near_limit, headroom != Headroom::Ample), (&self.is_exhausted, headroom == Headroom::Exhausted)] {
+        for (flag, value) in
+            [(&self.is_near_limit, headroom != Headroom::Ample), (&self.is_exhausted, headroom == Headroom::Exhausted)]
+        {
             if flag.load(Relaxed) != value {
                 flag.store(value, Relaxed);
             }

@@ -15,6 +15,7 @@ use crate::ring::MemberId;
 use crate::server::Ledger;
 use crate::server::access::Access;
 use crate::server::disk::DiskMetrics;
+use crate::server::followers::Followers;
 use crate::server::names::DisplayNames;
 use crate::server::resident::resident_bytes;
 use crate::storage::Store;
@@ -35,6 +36,7 @@ pub(in crate::server) struct Queues<'a> {
     pub disk_free_bytes: Option<u64>,
     /// In Unix seconds.
     pub last_backup_seconds: Option<u64>,
+    pub followers: &'a Followers,
     /// Open connections per frontend.
     pub connections: Vec<(&'static str, usize)>,
     /// Responses and messages waiting for local WAL durability.
@@ -162,6 +164,8 @@ pub(in crate::server) fn render(
     }
     let help = "Unix time at which the last backup of all keys was completed, or 0";
     scrape.gauge("last_backup_timestamp_seconds", help, queues.last_backup_seconds.unwrap_or(0));
+    let lags = queues.followers.lags_ms(now.wall_ms).into_iter().map(|(name, ms)| (name, ms as f64 / 1e3));
+    scrape.seconds_by_label("follower_lag", "Time by which a continuous backup or a mirror is behind", "follower", lags);
     hints(&mut scrape, &status, peer);
     repair(&mut scrape, &status);
 

@@ -90,6 +90,8 @@ fn admin_requests_match_the_golden_file() {
         AdminRequest::Time,
         AdminRequest::Warnings,
         AdminRequest::JournalTail(3),
+        AdminRequest::Follower("backup /b".into(), Some(7)),
+        AdminRequest::Followers,
     ];
     assert_golden(
         ExtensionKind::AdminRequest,
