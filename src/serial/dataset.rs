@@ -241,6 +241,9 @@ impl Dataset {
         for (_, hold) in std::mem::take(&mut self.holds).iter().rev() {
             self.put_back(&hold);
         }
+        if prefix.is_empty() {
+            return self;
+        }
 
         for (key, _) in self.clone().headers(0..self.keys.len()).filter(|(key, _)| !key.starts_with(prefix)) {
             self.remove(&key);

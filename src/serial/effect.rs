@@ -3,6 +3,7 @@
 //! These types are part of the stored format. Variants are stored by name, and fields by position.
 
 use super::hold::{End, Hold, HoldId, Popped};
+use super::item::Item;
 use super::notifications::Notifications;
 use super::stream::{StreamChange, StreamId};
 use crate::vclock::sorted::Scored;
@@ -83,6 +84,12 @@ pub(crate) enum KeyChange {
 pub struct Mismatch;
 
 impl Effect {
+    /// The effects that give a key this item, or delete it. They fit any dataset.
+    pub fn replacing(name: &Bytes, item: Option<&Item>) -> impl Iterator<Item = Effect> {
+        let changes = [KeyChange::Delete].into_iter().chain(item.into_iter().flat_map(Item::changes));
+        changes.map(|change| Effect::Key(name.clone(), change))
+    }
+
     /// The effect's approximate encoded size, in bytes.
     pub fn bytes(&self) -> usize {
         OVERHEAD_BYTES

@@ -38,6 +38,13 @@ impl RecordReader {
         Ok(reader)
     }
 
+    /// The time of the record with these fragments, if they are valid.
+    #[cfg(feature = "cli")]
+    pub fn time_of(fragments: &[Bytes]) -> Option<u64> {
+        let pieces = fragments.iter().filter(|fragment| !fragment.is_empty()).map(|fragment| fragment.slice(1..)).collect();
+        RecordReader::new(pieces).ok().map(|reader| reader.time_ms)
+    }
+
     /// Extends the buffer to at least this many bytes, or to the end of the record.
     fn fill(&mut self, bytes_min: usize) {
         let mut bytes = self.buffer.len();
