@@ -1,6 +1,8 @@
 //! `henge backup` and `henge restore`, between real clusters of different shapes.
 
 mod contents;
+mod continuous;
+mod mirror;
 mod offline;
 mod online;
 mod transactions;

@@ -1,20 +1,21 @@
-//! `henge backup`: writes the keys of a running cluster, or of copies of its data directories, to one file.
+//! `henge backup`: writes the keys of a running cluster, or of copies of its data directories, to one file, or else follows them.
 
-mod bucket;
+pub(super) mod bucket;
 mod by_key;
 mod by_partition;
+mod continuous;
 mod offline;
 mod online;
 mod pace;
 mod prefetch;
 mod sink;
-mod source;
+pub(super) mod source;
 mod spool;
 pub(super) mod summary;
 
 use super::key_filter::{KeyFilter, KeyFilterFlags};
 use super::output_file::STDOUT;
-use super::request_flags::parse_quorum;
+use super::request_flags::{parse_quorum, parse_ttl};
 use super::{Exit, GlobalArgs, output};
 use crate::client::Admin;
 use crate::membership::AdminRequest;
@@ -35,8 +36,15 @@ const ANNOUNCEMENT_TIMEOUT: Duration = Duration::from_secs(5);
                   cluster stayed unavailable; 4: the backup cannot be written; 6: the cluster or the directories lack data."
 )]
 pub struct Args {
-    /// The file to write; - writes to standard output
+    /// The file to write; - writes to standard output. With --follow, a directory
     dest: PathBuf,
+    /// Record every change in the directory until SIGTERM or SIGINT, so that any second can be restored
+    #[arg(long, conflicts_with_all = ["overwrite", "r", "patience", "from_dir"], help_heading = "Continuous")]
+    follow: bool,
+    /// How far back the directory must reach
+    #[arg(long, default_value = "7d", value_parser = parse_ttl, value_name = "DURATION", requires = "follow")]
+    #[arg(help_heading = "Continuous")]
+    keep: u64,
     #[command(flatten)]
     filter: KeyFilterFlags,
     /// Replace the file if it exists
@@ -66,11 +74,17 @@ impl Args {
 pub async fn run(args: Args, global: &GlobalArgs) -> Result<(), Exit> {
     let filter = args.filter.parse()?;
     let is_stdout = is_stdout(&args.dest);
+    if args.follow && is_stdout {
+        return Err(Exit::new(Exit::USAGE, "--follow needs a directory, and cannot write to standard output"));
+    }
+    if args.follow {
+        return continuous::run(&args.dest, filter, args.keep, global).await;
+    }
     if is_stdout && std::io::stdout().is_terminal() {
         return Err(Exit::new(Exit::USAGE, "a backup is binary and standard output is a terminal; redirect it, or name a file"));
     }
     if args.dest.is_dir() && !is_stdout {
-        return Err(Exit::new(Exit::USAGE, format!("{:?} is a directory; name the file to write", args.dest)));
+        return Err(Exit::new(Exit::USAGE, format!("{:?} is a directory; name the file to write, or add --follow", args.dest)));
     }
     if args.replaces_file() && !args.overwrite {
         return Err(Exit::new(Exit::USAGE, format!("{:?} exists; choose another name, or replace it with --overwrite", args.dest)));

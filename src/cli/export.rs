@@ -1,5 +1,6 @@
 //! `henge export`: writes keys and values as JSON Lines or as Redis commands.
 
+mod backup;
 mod commands;
 mod fetch;
 mod line;
@@ -10,6 +11,7 @@ use super::key_filter::{KeyFilter, KeyFilterFlags};
 use super::layout::{nonzero, plural};
 use super::output_file::{OutputFile, STDOUT};
 use super::patience::Patience;
+use super::point_in_time::PointInTime;
 use super::request_flags::parse_quorum;
 use super::serial::SerialSource;
 use super::serial_keys::SerialReader;
@@ -21,7 +23,9 @@ use crate::gateway::json::KeyJson;
 use crate::message::browse::KeySearch;
 use crate::message::{DatabaseId, Failure, Quorum};
 use crate::ops::Retry;
+use crate::serial::Dataset;
 use crate::wire::{escaped_except, escaped_json};
+use backup::Backup;
 use bytes::Bytes;
 use fetch::{Exported, Fetcher};
 use futures_util::TryStreamExt;
@@ -68,6 +72,12 @@ pub struct Args {
     /// Export only the keys outside the serial databases, and do not count those as omitted
     #[arg(long, conflicts_with = "serial")]
     sharded: bool,
+    /// Read this backup instead of a cluster: a file, - for standard input, or the directory of a continuous backup
+    #[arg(long, value_name = "BACKUP", conflicts_with_all = ["r", "patience", "no_inspect"], help_heading = "Backup")]
+    from: Option<PathBuf>,
+    /// Export that directory's state at a time like 2027-01-09T14:30:00Z, or like 10m for that long ago [default: the latest]
+    #[arg(long, value_name = "TIME", value_parser = PointInTime::parse, requires = "from", help_heading = "Backup")]
+    at: Option<PointInTime>,
 }
 
 #[derive(clap::ValueEnum, Clone, Copy, PartialEq, Eq, Debug)]
@@ -97,16 +107,28 @@ struct Sink<'a> {
     /// Present for a terminal.
     escape: Option<fn(&[u8]) -> String>,
     block: Vec<u8>,
+    /// The database of the last SELECT.
+    selected: Option<DatabaseId>,
     summary: &'a mut Summary,
     progress: &'a ProgressBar,
 }
 
 /// Why an export has ended early.
-#[derive(Debug, thiserror::Error)]
-#[error(transparent)]
 enum Stop {
-    Cluster(#[from] Failure),
+    Source(Exit),
     Output(io::Error),
+}
+
+/// Where the keys come from.
+enum Source {
+    Cluster(Client),
+    Backup(Box<Backup>),
+}
+
+impl From<Failure> for Stop {
+    fn from(failure: Failure) -> Stop {
+        Stop::Source(failure.into())
+    }
 }
 
 /// A key that was changed or omitted, and how.
@@ -134,29 +156,38 @@ pub async fn run(args: Args, global: &GlobalArgs) -> Result<(), Exit> {
     let retry = Retry::for_up_to(Duration::from_secs(args.patience.into()));
     let filter = args.filter.parse()?;
     let is_of_everything = filter == KeyFilter::AllDatabases && !args.sharded;
-    let client = global.connect().await?;
+    let source = match &args.from {
+        Some(path) => Source::Backup(Box::new(Backup::open(path, &args, &filter)?)),
+        None => Source::Cluster(global.connect().await?),
+    };
 
     let started = Instant::now();
     let mut summary = Summary::default();
     let progress = if is_stdout && io::stdout().is_terminal() { ProgressBar::hidden() } else { progress(None) };
     let escape = if format == Format::Jsonl { escaped_json } else { |resp: &[u8]| escaped_except(resp, &['\n']) };
-    let sink = Sink {
+    let mut sink = Sink {
         escape: file.file().is_terminal().then_some(escape),
         file,
         block: Vec::new(),
+        selected: None,
         summary: &mut summary,
         progress: &progress,
     };
-    let fetcher = Fetcher { filter, client, r: args.r, retry, format, inspects: !args.no_inspect };
-    let written = copy(fetcher, &args, sink).await;
+    let copied = match source {
+        Source::Backup(backup) => backup.copy(&filter, format, args.serial, &mut sink),
+        Source::Cluster(client) => {
+            copy(Fetcher { filter, client, r: args.r, retry, format, inspects: !args.no_inspect }, &args, &mut sink).await
+        }
+    };
+    let written = copied.and_then(|()| sink.commit());
     progress.finish_and_clear();
 
     match written {
         Ok(()) => {}
         Err(Stop::Output(error)) => return check_written(path, Err(error)),
-        Err(Stop::Cluster(failure)) => {
+        Err(Stop::Source(exit)) => {
             let outcome = if is_stdout { "the output is incomplete".into() } else { format!("{} is unchanged", path.display()) };
-            return Err(Failure { message: format!("{failure}; {outcome}"), ..failure }.into());
+            return Err(Exit { message: exit.message.map(|message| format!("{message}; {outcome}")), ..exit });
         }
     }
 
@@ -178,8 +209,8 @@ pub async fn run(args: Args, global: &GlobalArgs) -> Result<(), Exit> {
     Err(if global.json && is_stdout { Exit::silent(Exit::SIBLINGS) } else { Exit::new(Exit::SIBLINGS, shortfall) })
 }
 
-/// Writes every key, and commits the file.
-async fn copy(fetcher: Fetcher, args: &Args, mut sink: Sink<'_>) -> Result<(), Stop> {
+/// Writes every key of a cluster.
+async fn copy(fetcher: Fetcher, args: &Args, sink: &mut Sink<'_>) -> Result<(), Stop> {
     let patience = Patience::new(args.patience, sink.progress);
     let source = SerialSource { client: &fetcher.client, filter: &fetcher.filter, patience: &patience };
     let used = source.databases(args.r).await?;
@@ -193,16 +224,21 @@ async fn copy(fetcher: Fetcher, args: &Args, mut sink: Sink<'_>) -> Result<(), S
                 sink.write(&commands::of_library(source))?;
             }
         }
-        copy_serial(&source, &used.readable, &mut sink).await?;
+        for database in used.readable {
+            sink.write_dataset(database, &source.read(database).await?)?;
+        }
     } else {
         for database in used.readable {
             if may_have_keys(&fetcher.client, database).await {
                 sink.summary.serial_databases.push(database.index());
             }
         }
-        copy_keys(fetcher, &mut sink).await?;
+        let mut keys = pin!(fetcher.all());
+        while let Some(exported) = keys.try_next().await? {
+            sink.write_key(exported, fetcher.format)?;
+        }
     }
-    sink.file.write(&sink.block).and_then(|()| sink.file.commit()).map_err(Stop::Output)
+    Ok(())
 }
 
 /// False only if a peer reports that a serial database is empty. Its journal outlasts its keys.
@@ -211,36 +247,30 @@ async fn may_have_keys(client: &Client, database: DatabaseId) -> bool {
     !matches!(first, Ok((keys, None)) if keys.is_empty())
 }
 
-async fn copy_keys(fetcher: Fetcher, sink: &mut Sink<'_>) -> Result<(), Stop> {
-    let needs_select = fetcher.format == Format::Resp;
-    let mut selected = None;
-    let mut keys = pin!(fetcher.all());
-
-    while let Some(exported) = keys.try_next().await? {
-        let database = DatabaseId::of(&exported.key);
-        if needs_select && selected.replace(database) != Some(database) {
-            sink.write(&commands::select(database))?;
-        }
-        sink.write(&exported.line)?;
-        sink.summary.add(exported);
-    }
-    Ok(())
-}
-
-async fn copy_serial(source: &SerialSource<'_>, databases: &[DatabaseId], sink: &mut Sink<'_>) -> Result<(), Stop> {
-    for database in databases {
-        let dataset = source.read(*database).await?;
-        sink.write(&commands::select(*database))?;
-
-        for (name, item) in dataset.keys().iter() {
-            commands::of_item(&name, &item).try_for_each(|command| sink.write(&command))?;
-            sink.summary.keys += 1;
-        }
-    }
-    Ok(())
-}
-
 impl Sink<'_> {
+    fn write_key(&mut self, exported: Exported, format: Format) -> Result<(), Stop> {
+        let database = DatabaseId::of(&exported.key);
+        if format == Format::Resp && self.selected.replace(database) != Some(database) {
+            self.write(&commands::select(database))?;
+        }
+        self.write(&exported.line)?;
+        self.summary.add(exported);
+        Ok(())
+    }
+
+    fn write_dataset(&mut self, database: DatabaseId, dataset: &Dataset) -> Result<(), Stop> {
+        self.write(&commands::select(database))?;
+        for (name, item) in dataset.keys().iter() {
+            commands::of_item(&name, &item).try_for_each(|command| self.write(&command))?;
+            self.summary.keys += 1;
+        }
+        Ok(())
+    }
+
+    fn commit(mut self) -> Result<(), Stop> {
+        self.file.write(&self.block).and_then(|()| self.file.commit()).map_err(Stop::Output)
+    }
+
     fn write(&mut self, bytes: &[u8]) -> Result<(), Stop> {
         match self.escape {
             Some(escape) => self.block.extend(escape(bytes).bytes()),

@@ -2,6 +2,7 @@
 
 use super::{Exit, output};
 use crate::limits::KEY_BYTES_MAX;
+use crate::message::changes::Subject;
 use crate::message::{DatabaseId, Quorum, key_name, prefix_covers};
 use crate::ops::Scan;
 use crate::serial::Dataset;
@@ -64,6 +65,14 @@ impl KeyFilter {
         match self {
             KeyFilter::AllDatabases => Bytes::new(),
             KeyFilter::Prefix(prefix) => prefix.clone(),
+        }
+    }
+
+    /// Its keys, as the change feed names them.
+    pub(super) fn subject(&self) -> Subject {
+        match self {
+            KeyFilter::AllDatabases => Subject::AllDatabases,
+            KeyFilter::Prefix(prefix) => Subject::Prefix(prefix.clone()),
         }
     }
 

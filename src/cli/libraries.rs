@@ -53,6 +53,18 @@ impl LibraryReport {
         Ok(LibraryReport(sources.iter().map(|source| (label(source), compare(source))).collect()))
     }
 
+    /// Reports what [`LibraryReport::write`] would do.
+    pub async fn preview(
+        client: &Client,
+        patience: &Patience,
+        sources: &[Bytes],
+        outdated: &[Bytes],
+        mode: RestoreMode,
+    ) -> Result<LibraryReport, Failure> {
+        let (_, mut libraries) = patience.retry(|| libraries::read(client)).await?;
+        Ok(replace(&mut libraries, sources, outdated, mode))
+    }
+
     /// Adds libraries to those of the cluster in one transaction. It first deletes those that have one of the `outdated` sources.
     pub async fn write(
         client: &Client,
@@ -64,8 +76,7 @@ impl LibraryReport {
         let attempt = || async {
             let (version, before) = libraries::read(client).await?;
             let mut after = before.clone();
-            after.sources.retain(|_, source| !outdated.contains(source));
-            let report = merge(&mut after, sources, mode);
+            let report = replace(&mut after, sources, outdated, mode);
             if after == before {
                 return Ok(report);
             }
@@ -165,6 +176,12 @@ fn label(source: &[u8]) -> String {
         let first_line = source.split(|byte| *byte == b'\n').next().unwrap_or_default();
         format!("\"{}\"", first_line[..first_line.len().min(64)].escape_ascii())
     })
+}
+
+/// Like [`merge`], after deleting the libraries that have one of the `outdated` sources.
+fn replace(libraries: &mut Libraries, sources: &[Bytes], outdated: &[Bytes], mode: RestoreMode) -> LibraryReport {
+    libraries.sources.retain(|_, source| !outdated.contains(source));
+    merge(libraries, sources, mode)
 }
 
 /// Validates the sources, and adds them to `libraries`.

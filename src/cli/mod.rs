@@ -14,17 +14,20 @@ mod config;
 mod confirm;
 mod del;
 mod del_prefix;
+mod directory;
 mod dotted_key;
 mod eviction;
 mod exit;
 mod expire;
 mod export;
+mod follow;
 mod form;
 mod r#gen;
 mod get;
 mod global;
 mod health;
 mod help;
+mod history;
 mod incr;
 mod input_file;
 mod input_value;
@@ -35,13 +38,17 @@ mod libraries;
 pub(crate) mod load;
 pub mod load_input;
 mod load_lines;
+mod locked_file;
 mod logging;
+mod mirror;
 mod options;
+mod outage;
 mod output;
 mod output_file;
 mod passwords;
 mod patch;
 mod patience;
+mod point_in_time;
 mod private_file;
 mod put;
 mod query;
@@ -147,8 +154,12 @@ enum Command {
     Cluster(cluster::Args),
     /// Back up a running cluster, or copies of its data directories
     Backup(backup::Args),
-    /// Load a backup into a cluster, or verify it
+    /// Load a backup into a cluster, undo a period of writes, or verify a backup
     Restore(restore::Args),
+    /// Show each state of a key that a continuous backup has recorded
+    History(history::Args),
+    /// Keep another cluster equal to this one
+    Mirror(mirror::Args),
     /// Write keys and values as JSON Lines, which `load` reads back
     Export(export::Args),
     /// Show the busiest keys, tokens and clients, the largest keys and the slow commands
@@ -223,6 +234,8 @@ fn dispatch<'a>(command: Command, global: &'a GlobalArgs, matches: &'a ArgMatche
         Command::Cluster(args) => Box::pin(cluster::run(args, global)),
         Command::Backup(args) => Box::pin(backup::run(args, global)),
         Command::Restore(args) => Box::pin(restore::run(args, global)),
+        Command::History(args) => Box::pin(output::streaming(async move { history::run(&args, global) })),
+        Command::Mirror(args) => Box::pin(mirror::run(args, global)),
         Command::Export(args) => Box::pin(export::run(args, global)),
         Command::Top(args) => Box::pin(output::streaming(top::run(args, global))),
         Command::Token(args) => Box::pin(token::run(args, global)),

@@ -1,4 +1,4 @@
-//! `henge restore`: loads a backup into a cluster, or verifies it.
+//! `henge restore`: loads a backup into a cluster, undoes a period of writes, or verifies a backup.
 //!
 //! Every write is a transaction that compares the key with the backup first, so that any part of a restore can be repeated.
 
@@ -6,33 +6,38 @@ mod bookmark;
 mod input;
 mod parts;
 mod serial_memory;
+mod source;
 mod tally;
+mod undo;
+mod verify;
 mod window;
+
+pub(super) use input::takes_several_writes;
+pub(super) use source::BackupFile;
 
 use super::backup::summary::{self, Summary, quoted};
 use super::clock::RemoteClock;
+use super::directory::{Differences, Directory};
+use super::follow::partition_count;
 use super::key_filter::KeyFilterFlags;
 use super::libraries::LibraryReport;
-use super::output;
 use super::patience::Patience;
+use super::point_in_time::PointInTime;
 use super::serial::SerialTarget;
-use super::why::time_text;
 use super::{Exit, GlobalArgs, round_trips};
 use crate::auth::BUCKETS_ROOT;
-use crate::backup::{ReadError, Reader, Record, check_blocks};
+use crate::backup::ReadError;
 use crate::client::Client;
-use crate::message::{DatabaseId, Failure, FailureKind, RestoreMode, Restored};
+use crate::message::{DatabaseId, Failure, FailureKind, KeySnapshot, RestoreMode, Restored};
+use crate::ops::journal::{KeyRestore, Replaceable};
 use crate::ops::snapshot;
-use crate::serial::Dataset;
-use bookmark::FileCursor;
+use crate::serial;
 use bytes::Bytes;
+use futures_util::{StreamExt, TryStreamExt, stream};
 use input::{Batch, HeldKey, Input, Item};
-use serde_json::json;
 use serial_memory::SerialMemory;
-use std::fs::File;
-use std::io::{self, IsTerminal, Read, Seek};
-use std::os::fd::AsFd;
-use std::path::{Path, PathBuf};
+use source::Source;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::time::{Duration, Instant};
@@ -40,6 +45,8 @@ use tally::Tally;
 use tokio::task::JoinSet;
 use window::{BATCH_SLOTS, Window, slots_for};
 
+/// The keys of a batch that are compared at a time, in an undo or a dry run.
+const COMPARISONS_MAX: usize = 16;
 /// An upload may compare the key, and then opens the object's record, writes its chunks and publishes it.
 const UPLOAD_REQUESTS: u32 = 4;
 /// Generous, because a batch that times out may still be written, and is then read again in vain.
@@ -49,16 +56,26 @@ const BATCH_DEADLINE_MS: u32 = 20_000;
 #[derive(clap::Args, Clone, Debug)]
 #[command(
     after_help = "After an interruption, run it again: keys that already match the backup are not written twice. Keys that are \
-                  not in the backup are never changed. Exit code 2: the backup is unreadable; 3: the cluster stayed unavailable; \
-                  4: some keys were rejected, or only other databases have the prefix; \
+                  not in the backup are never changed. A TIME is like 2027-01-09T14:30:00Z, or like 10m for that long ago. Exit code 2: the backup is unreadable; 3: the cluster stayed unavailable; \
+                  4: some keys were rejected, only other databases have the prefix, or the backup lacks that time; \
                   6: the backup is unfinished, damaged or partial; 7: some keys exist with other \
                   contents and were kept."
 )]
 pub struct Args {
-    /// The backup; - reads standard input
+    /// The backup: a file, - for standard input, or the directory of a continuous backup
     src: PathBuf,
+    /// Restore the state at this time [default: the latest]
+    #[arg(long, value_name = "TIME", value_parser = PointInTime::parse, help_heading = "Continuous backup")]
+    at: Option<PointInTime>,
+    /// Put back the keys that changed between these times, unless they have changed again since
+    #[arg(long, num_args = 2, value_names = ["FROM", "TO"], value_parser = PointInTime::parse, conflicts_with = "at")]
+    #[arg(action = clap::ArgAction::Set, help_heading = "Continuous backup")]
+    undo: Vec<PointInTime>,
+    /// Write nothing, and list each key that would be created, replaced, deleted or left as a conflict
+    #[arg(long)]
+    dry_run: bool,
     /// Only check the backup, without a cluster
-    #[arg(long, conflicts_with_all = ["overwrite", "prefix", "db", "patience"])]
+    #[arg(long, conflicts_with_all = ["overwrite", "prefix", "db", "patience", "at", "undo", "dry_run"])]
     verify: bool,
     /// Replace keys that exist with other contents
     #[arg(long)]
@@ -72,19 +89,24 @@ pub struct Args {
 
 /// The cluster that is written to.
 #[derive(Clone)]
-struct Target {
+pub(super) struct Target {
     client: Client,
     clock: RemoteClock,
     mode: RestoreMode,
     patience: Patience,
+    is_dry_run: bool,
+    /// Present for an undo.
+    differences: Option<Arc<Differences>>,
     /// False if the latest object that was compared with the cluster was already there.
     expects_absent_keys: Arc<AtomicBool>,
 }
 
+/// A key with its result.
+type KeyResult = (Bytes, Result<Restored, Failure>);
+
 /// A finished batch or upload.
 struct Done {
-    /// Each key with its result.
-    results: Vec<(Bytes, Result<Restored, Failure>)>,
+    results: Vec<KeyResult>,
     /// Its share of the window.
     slots: usize,
     /// The mean time of its consecutive requests.
@@ -93,53 +115,76 @@ struct Done {
 
 /// Restores or verifies, and prints the result.
 pub async fn run(args: Args, global: &GlobalArgs) -> Result<(), Exit> {
-    let is_stdin = args.src == Path::new("-");
-    if is_stdin && io::stdin().is_terminal() {
-        return Err(Exit::new(Exit::USAGE, "standard input is a terminal; pipe a backup to it, or name a file"));
-    }
-
-    let name = if is_stdin { "standard input".to_string() } else { format!("{:?}", args.src) };
-    let file = if is_stdin { io::stdin().as_fd().try_clone_to_owned().map(File::from) } else { File::open(&args.src) };
-    let file = file.map_err(|error| unreadable(&name, &error.into()))?;
-    let length = file.metadata().ok().filter(|metadata| metadata.is_file()).map(|metadata| metadata.len());
-
-    if args.verify {
-        return report_verified(&name, verify(summary::progress(length).wrap_read(file)), global.json);
+    let file = if args.src.is_dir() { None } else { Some(BackupFile::open(&args.src)?) };
+    match file {
+        Some(file) if args.verify => return verify::of_file(file, global.json),
+        None if args.verify => return verify::of_directory(&args.src, global.json),
+        Some(BackupFile { name, .. }) if args.at.is_some() || !args.undo.is_empty() => {
+            let message = format!("--at and --undo need the directory of a continuous backup, and {name} is not a directory");
+            return Err(Exit::new(Exit::USAGE, message));
+        }
+        Some(_) => {}
+        None => _ = Directory::open(&args.src)?,
     }
 
     let filter = args.filter.parse()?;
     let started = Instant::now();
     let client = global.connect().await?;
-    let partitions = u16::try_from(client.ring_table().await?.owners.len()).ok().filter(|count| count.is_power_of_two());
-    let partitions = partitions.ok_or_else(|| Exit::new(Exit::REFUSED, "the peer sent an invalid ring"))?;
+    let partitions = partition_count(&client).await?;
     let clock = RemoteClock::of_cluster(&client).await?;
 
-    let file = if length.is_some() && !is_stdin { check_first(file, length, &name).await? } else { file };
+    let Source { name, input, length, cursor, differences } = match (file, &args.undo[..]) {
+        (Some(file), _) => Source::of_file(file).await?,
+        (None, &[from, to]) => Source::of_period(&args.src, [from, to], &filter, clock).await?,
+        (None, _) => Source::of_state(&args.src, args.at.map(|time| time.resolve(clock.earliest_ms())), filter.clone()).await?,
+    };
     let progress = summary::progress(length);
     let mode = if args.overwrite { RestoreMode::Replace } else { RestoreMode::Keep };
     let window = Window::new(round_trips::longest_ms(&client, &global.peer).await);
-    let patience = Patience::new(args.patience, &progress);
-    let target = Target { client, clock, mode, patience, expects_absent_keys: Arc::new(AtomicBool::new(true)) };
+    let target = Target::new(client, clock, mode, Patience::new(args.patience, &progress));
+    let target = Target { is_dry_run: args.dry_run, differences: differences.map(Arc::new), ..target };
 
-    let cursor =
-        if length.is_some() { Some(FileCursor::new(&file).map_err(|error| unreadable(&name, &error.into()))?) } else { None };
-    let mut input =
-        Input::start(progress.wrap_read(file), cursor, filter, partitions).map_err(|error| unreadable(&name, &error.into()))?;
+    let input = Input::start(progress.wrap_read(input), cursor, filter.clone(), partitions);
+    let mut input = input.map_err(|error| unreadable(&name, &error.into()))?;
 
-    let mut tally = Tally::new(&progress);
-    let ended = match target.restore_all(&mut input, window, &mut tally).await {
+    let mut tally = Tally::new(&progress, args.dry_run, global.json);
+    let mut restored = target.restore_all(&mut input, window, &mut tally).await;
+    if let (Ok(Ok(_)), Some(differences)) = (&restored, &target.differences) {
+        restored = target.finish_undo(differences, &filter, &mut tally).await.and(restored);
+    }
+    let ended = match restored {
         Ok(read) => read.map_err(|error| append(unreadable(&name, &error), "only the keys before that were restored")),
         Err(failure) => Err(append(failure.into(), "the restore is unfinished: run it again to continue")),
     };
     progress.finish_and_clear();
 
-    tally.print(ended.as_ref().ok(), started.elapsed(), global.json)?;
+    tally.print(ended.as_ref().ok(), started.elapsed())?;
     check_whole(&name, &ended?)?;
     args.filter.report_other_databases(&tally.other_databases, tally.keys())?;
     tally.check()
 }
 
 impl Target {
+    pub(super) fn new(client: Client, clock: RemoteClock, mode: RestoreMode, patience: Patience) -> Target {
+        let expects_absent_keys = Arc::new(AtomicBool::new(true));
+        Target { client, clock, mode, patience, is_dry_run: false, differences: None, expects_absent_keys }
+    }
+
+    /// False if a key must be compared in a request of its own, before any write.
+    fn writes_at_once(&self) -> bool {
+        !self.is_dry_run && self.differences.is_none()
+    }
+
+    /// The digest of the contents that a key may lose without `--overwrite`. That of an absent key is 0.
+    fn expected_digest(&self, key: &[u8]) -> u128 {
+        self.differences.as_ref().and_then(|differences| differences.later_digests.get(key).copied()).unwrap_or(0)
+    }
+
+    /// The same for a serial key.
+    fn replaceable(&self, expected: Option<serial::Item>) -> Replaceable {
+        if self.mode == RestoreMode::Replace { Replaceable::Any } else { Replaceable::Only(expected) }
+    }
+
     /// Restores every item of the input. The outer error is the cluster's, and the inner one the backup's.
     async fn restore_all(
         &self,
@@ -180,15 +225,13 @@ impl Target {
                         tally.add(&large.key, result);
                     },
                     Item::Serial(database, dataset) => if serial_memory.admit(&self.client, &dataset).await {
-                        match self.restore_serial(database, &dataset, tally).await {
+                        let restore = |(name, item)| KeyRestore { name, item: Some(item), replaces: self.replaceable(None) };
+                        match self.restore_serial(database, dataset.keys().iter().map(restore), tally).await {
                             Err(failure) if failure.kind == FailureKind::TooLarge => serial_memory.refusal = Some(failure.message),
                             result => result?,
                         }
                     },
-                    Item::Libraries(sources) => {
-                        let Target { client, patience, mode, .. } = self;
-                        tally.libraries = LibraryReport::write(client, patience, &sources, &[], *mode).await?;
-                    }
+                    Item::Libraries(sources) => self.restore_libraries(&sources, &[], tally).await?,
                     Item::OtherDatabases(databases) => tally.other_databases = databases,
                     Item::End(read) => end = Some(read),
                     Item::Data(_) | Item::Cancel => unreachable!("they are consumed with their key"),
@@ -215,30 +258,57 @@ impl Target {
 
         for (key, result) in results {
             match result {
-                Ok(Restored::Created) => {
+                Ok(Restored::Created) if !self.is_dry_run => {
                     tally.note(format!("the bucket {name} was missing, and is restored with its settings"));
                     tally.add(&key, result);
                 }
                 Ok(Restored::Conflict) => {
                     tally.note(format!("the bucket {name} has changed since the backup, and keeps its settings"))
                 }
-                Ok(_) => {}
-                Err(_) => tally.add(&key, result),
+                Ok(Restored::Unchanged | Restored::Expired) => {}
+                _ => tally.add(&key, result),
             }
         }
         Ok(())
     }
 
-    async fn restore_serial(&self, database: DatabaseId, source: &Dataset, tally: &mut Tally) -> Result<(), Failure> {
-        let mut target = SerialTarget::new(&self.client, database, &self.patience);
-        if self.mode == RestoreMode::Replace {
-            target.reset_if_damaged().await?;
+    async fn restore_serial(
+        &self,
+        database: DatabaseId,
+        keys: impl Iterator<Item = KeyRestore>,
+        tally: &mut Tally,
+    ) -> Result<(), Failure> {
+        let mut target = SerialTarget::new(database, &self.patience);
+        let mut report = |name: &Bytes, result| tally.add_serial(&database.key(name), result);
+        if self.is_dry_run {
+            let dataset = target.read(&self.client).await?;
+            keys.for_each(|key| report(&key.name, key.outcome(dataset, self.clock.earliest_ms())));
+            return Ok(());
         }
-        target.write(source, self.mode, self.clock, |name, result| tally.add(&database.key(name), Ok(result))).await
+
+        // An undo has only some of the keys.
+        if self.mode == RestoreMode::Replace && self.differences.is_none() {
+            target.reset_if_damaged(&self.client).await?;
+        }
+        target.write(&self.client, keys, self.clock, report).await
+    }
+
+    async fn restore_libraries(&self, sources: &[Bytes], outdated: &[Bytes], tally: &mut Tally) -> Result<(), Failure> {
+        let Target { client, patience, mode, .. } = self;
+        tally.libraries = if self.is_dry_run {
+            LibraryReport::preview(client, patience, sources, outdated, *mode).await?
+        } else {
+            LibraryReport::write(client, patience, sources, outdated, *mode).await?
+        };
+        Ok(())
     }
 
     /// Restores a batch. If it is rejected, it is split until the keys at fault are alone.
     async fn restore_batch(self, batch: Batch) -> Result<Done, Failure> {
+        if !self.writes_at_once() {
+            return self.restore_one_by_one(batch).await;
+        }
+
         let mut pending = vec![&batch[..]];
         let mut results = Vec::new();
         let started = Instant::now();
@@ -252,6 +322,20 @@ impl Target {
             }
         }
         Ok(Done { results, slots: BATCH_SLOTS, latency: started.elapsed() })
+    }
+
+    async fn restore_one_by_one(self, batch: Batch) -> Result<Done, Failure> {
+        let started = Instant::now();
+        let requests = 2 * batch.len().div_ceil(COMPARISONS_MAX) as u32;
+        let restores = Vec::from_iter(batch.into_iter().map(|(key, packed)| self.clone().restore_key(key, packed)));
+        let results: Vec<_> = stream::iter(restores).buffer_unordered(COMPARISONS_MAX).try_collect().await?;
+        Ok(Done { results: results.into_iter().flatten().collect(), slots: BATCH_SLOTS, latency: started.elapsed() / requests })
+    }
+
+    async fn restore_key(self, key: Bytes, packed: Bytes) -> Result<Option<KeyResult>, Failure> {
+        let snapshot = KeySnapshot::decode(&packed).expect("the reader has decoded it");
+        let held = HeldKey { key: key.clone(), snapshot, objects: Vec::new(), bytes: packed.len() };
+        Ok(outcome_of_key(parts::restore_held(&self, held).await)?.map(|result| (key, result)))
     }
 
     async fn restore_held(self, held: HeldKey) -> Result<Done, Failure> {
@@ -278,63 +362,12 @@ fn is_rejection(failure: &Failure) -> bool {
     matches!(failure.kind, FailureKind::BadRequest | FailureKind::TooLarge) && !failure.is_permission_denied()
 }
 
-/// Reads a file once before restoring it, so that a damaged one changes nothing.
-async fn check_first(mut file: File, length: Option<u64>, name: &str) -> Result<File, Exit> {
-    let progress = summary::progress(length).with_message("checking");
-    let check = move || check_blocks(progress.wrap_read(&file)).and_then(|()| Ok(file.rewind()?)).map(|()| file);
-    let checked = tokio::task::spawn_blocking(check).await.map_err(|error| io::Error::other(error).into()).flatten();
-    checked.map_err(|error| match error {
-        ReadError::Unfinished(_) | ReadError::Damaged { .. } => {
-            append(unreadable(name, &error), "nothing was restored. To restore the keys before that, pipe it to `henge restore -`")
-        }
-        _ => unreadable(name, &error),
-    })
-}
-
-fn verify(input: impl Read) -> Result<Summary, ReadError> {
-    let mut reader = Reader::open(input)?;
-    loop {
-        match reader.read()? {
-            Record::Key { key, snapshot, .. } => {
-                snapshot.validate().map_err(|error| reader.damaged(format!("key {}: {error}", quoted(&key))))?
-            }
-            Record::Data(_) | Record::Cancel => {}
-            Record::End(totals, losses) => return Ok(Summary::of(&reader, totals, losses)),
-        }
-    }
-}
-
-fn report_verified(name: &str, verified: Result<Summary, ReadError>, json: bool) -> Result<(), Exit> {
-    let state = match &verified {
-        Ok(summary) if summary.losses().is_none() => "whole",
-        Ok(_) => "partial",
-        Err(ReadError::Unfinished(_)) => "unfinished",
-        Err(ReadError::Damaged { .. } | ReadError::NotABackup) => "damaged",
-        Err(_) => "unreadable",
-    };
-
-    match &verified {
-        Ok(summary) if json => output::print_line(summary.json(json!({ "state": state })))?,
-        Err(error) if json => output::print_line(json!({ "state": state, "error": format!("{name} {error}"), "backup": null }))?,
-        Ok(summary @ Summary { origin, .. }) => {
-            let time = time_text(origin.started_ms);
-            output::print_line(format!(
-                "{name} is {state}: {}; taken at {time} from cluster {}",
-                summary.contents(),
-                origin.cluster
-            ))?;
-        }
-        Err(_) => {}
-    }
-    check_whole(name, &verified.map_err(|error| unreadable(name, &error))?)
-}
-
 fn check_whole(name: &str, summary: &Summary) -> Result<(), Exit> {
     summary.losses().map_or(Ok(()), |losses| Err(Exit::new(Exit::DAMAGED, format!("{name} is a partial backup: {losses}"))))
 }
 
-fn unreadable(name: &str, error: &ReadError) -> Exit {
-    let code = if matches!(error, ReadError::Io(_) | ReadError::Newer(_)) { Exit::USAGE } else { Exit::DAMAGED };
+pub(super) fn unreadable(name: &str, error: &ReadError) -> Exit {
+    let code = if matches!(error, ReadError::Io(_) | ReadError::Newer(..)) { Exit::USAGE } else { Exit::DAMAGED };
     Exit::new(code, format!("{name} {error}"))
 }
 

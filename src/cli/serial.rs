@@ -6,8 +6,8 @@ use super::patience::Patience;
 use crate::client::{Admin, Client};
 use crate::membership::paxos::Ballot;
 use crate::membership::{AdminReply, AdminRequest};
-use crate::message::{DatabaseId, Failure, Quorum, RestoreMode, Restored};
-use crate::ops::journal::{CatchUpError, Journal};
+use crate::message::{DatabaseId, Failure, Quorum, Restored};
+use crate::ops::journal::{CatchUpError, Journal, KeyRestore};
 use crate::serial::{Dataset, FormatError, Replay};
 use crate::system::SystemRuntime;
 use bytes::Bytes;
@@ -108,44 +108,53 @@ fn newest_tail(reports: Vec<TailReport>) -> Result<BTreeMap<u64, Bytes>, Damage>
 }
 
 /// A database that is being written. It keeps a copy, with which each key is compared first.
-pub(super) struct SerialTarget<'a> {
-    journal: Journal<'a, Client>,
-    patience: &'a Patience,
+pub(super) struct SerialTarget {
+    database: DatabaseId,
+    patience: Patience,
     copy: Replay,
 }
 
-impl<'a> SerialTarget<'a> {
-    pub fn new(client: &'a Client, database: DatabaseId, patience: &'a Patience) -> SerialTarget<'a> {
-        SerialTarget { journal: Journal::new(client, database), patience, copy: Replay::default() }
+impl SerialTarget {
+    pub fn new(database: DatabaseId, patience: &Patience) -> SerialTarget {
+        SerialTarget { database, patience: patience.clone(), copy: Replay::default() }
     }
 
-    pub async fn reset_if_damaged(&mut self) -> Result<(), Failure> {
+    pub async fn reset_if_damaged(&mut self, client: &Client) -> Result<(), Failure> {
         let mut retry = self.patience.retries();
-        while let Err(failure) = self.journal.reset_if_damaged(&mut self.copy).await {
+        while let Err(failure) = Journal::new(client, self.database).reset_if_damaged(&mut self.copy).await {
             retry.after(&SystemRuntime, failure).await?;
         }
         Ok(())
     }
 
-    /// Writes the keys of `source`, and reports the result for each name.
+    /// The current contents.
+    pub async fn read(&mut self, client: &Client) -> Result<&Dataset, Failure> {
+        let mut retry = self.patience.retries();
+        while let Err(error) = Journal::new(client, self.database).catch_up(&mut self.copy, &mut |_, _| {}).await {
+            retry.after(&SystemRuntime, error.into()).await?;
+        }
+        Ok(&self.copy.dataset)
+    }
+
+    /// Writes keys, and reports the result for each name.
     pub async fn write(
         &mut self,
-        source: &Dataset,
-        mode: RestoreMode,
+        client: &Client,
+        mut keys: impl Iterator<Item = KeyRestore>,
         clock: RemoteClock,
         mut report: impl FnMut(&Bytes, Restored),
     ) -> Result<(), Failure> {
-        let mut retry = self.patience.retries();
-        let mut done = 0;
+        /// More keys than one record usually takes.
+        const KEYS_MAX: usize = 8_192;
 
-        while done < source.keys().len() {
-            match self.journal.restore(&mut self.copy, source, done, mode, clock.earliest_ms()).await {
+        let mut retry = self.patience.retries();
+        let mut next = Vec::from_iter(keys.by_ref().take(KEYS_MAX));
+        while !next.is_empty() {
+            match Journal::new(client, self.database).restore(&mut self.copy, &next, clock.earliest_ms()).await {
                 Ok(results) => {
                     retry = self.patience.retries();
-                    for ((name, _), result) in source.keys().range(done..done + results.len()).zip(results) {
-                        report(&name, result);
-                        done += 1;
-                    }
+                    next.drain(..results.len()).zip(results).for_each(|(key, result)| report(&key.name, result));
+                    next.extend(keys.by_ref().take(KEYS_MAX - next.len()));
                 }
                 Err(failure) => retry.after(&SystemRuntime, failure).await?,
             }

@@ -1,5 +1,6 @@
 //! `henge status`: shows the status of every member.
 
+mod followers;
 mod objects;
 mod render;
 mod security;
@@ -11,7 +12,7 @@ mod zones;
 
 use super::cluster::survey::inspect;
 use super::serial_keys::SerialCounts;
-use super::{Exit, GlobalArgs, output, round_trips, shared_options};
+use super::{Exit, GlobalArgs, follow, output, round_trips, shared_options};
 use crate::auth::SecurityReport;
 use crate::client::Client;
 use crate::gateway::health::{Health, Response};
@@ -49,6 +50,8 @@ struct Report {
     security: Option<SecurityReport>,
     round_trips: RoundTrips,
     warnings: Vec<String>,
+    /// The milliseconds by which each follower is behind.
+    followers: BTreeMap<String, u64>,
     options: SharedOptions,
     impairments: Impairments,
     serial: Option<SerialCounts>,
@@ -65,6 +68,7 @@ impl Report {
             security: None,
             round_trips: RoundTrips::new(),
             warnings: Vec::new(),
+            followers: BTreeMap::new(),
             options: SharedOptions::new(),
             impairments: Impairments::default(),
             serial: None,
@@ -144,12 +148,13 @@ async fn collect(client: &Client, json: bool) -> Result<(Vec<Report>, Ring), Exi
 /// Queries one member. It is down if another peer responds at its address.
 async fn ask(client: Client, expected: MemberInfo) -> Report {
     let MemberInfo { member, name, address, .. } = expected.clone();
-    let (response, objects, security, round_trips, warnings, options, serial, view) = tokio::join!(
+    let (response, objects, security, round_trips, warnings, followers, options, serial, view) = tokio::join!(
         client.status_at(&address),
         client.object_usage_at(&address),
         security::fetch(&client, &address),
         round_trips::fetch(&client, &address),
         warnings::fetch(&client, &address),
+        follow::lags_at(&client, &address),
         shared_options::fetch(&client, &address),
         SerialCounts::fetch(&client, &address),
         inspect(&address, client.connector())
@@ -172,6 +177,7 @@ async fn ask(client: Client, expected: MemberInfo) -> Report {
                 security,
                 round_trips,
                 warnings,
+                followers,
                 options,
                 impairments,
                 serial,
@@ -236,6 +242,7 @@ fn report_json(report: &Report, Ring { change, zones, .. }: &Ring) -> serde_json
     line["objects"] = json!(objects);
     line["serial"] = json!(report.serial);
     line["options"] = json!(options);
+    line["follower_lags_ms"] = json!(report.followers);
     line["warnings"] = json!(report.warnings);
     line
 }

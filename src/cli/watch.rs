@@ -4,16 +4,16 @@ mod command;
 mod state;
 
 use super::key_path::sharded_name;
+use super::outage::{persist, reconnect};
 use super::signals::StopSignals;
 use super::{Exit, GlobalArgs, output};
-use crate::client::{Client, ClientError};
+use crate::client::Client;
 use crate::gateway::http::EventJson;
 use crate::limits::CHANGES_WAIT_MS;
 use crate::message::changes::{ChangesReply, Subject};
 use crate::message::{Failure, FailureKind};
-use crate::ops::{FollowedPage, Follower, Retry};
+use crate::ops::{FollowedPage, Follower};
 use crate::ring::partition_of;
-use crate::system::SystemRuntime;
 use bytes::Bytes;
 use command::PageCommand;
 use serde::Serialize;
@@ -21,7 +21,6 @@ use serde_json::json;
 use state::StateFile;
 use std::ffi::{OsStr, OsString};
 use std::path::PathBuf;
-use std::time::Duration;
 
 /// The flags of `henge watch`.
 #[derive(clap::Args, Clone, Debug)]
@@ -158,37 +157,6 @@ async fn next_reply(
         reconnect(client, global).await?;
     }
     received.map_err(|failure| explain(failure, args, follower))
-}
-
-/// Peers that refuse a token or a certificate look like an outage. Reads those files again, and fails if they are still refused.
-async fn reconnect(client: &mut Client, global: &GlobalArgs) -> Result<(), Exit> {
-    // A pipe can be read only once.
-    let connector = global.connector().unwrap_or_else(|_| client.connector().clone());
-    let mut addresses = global.peer.clone();
-    addresses.extend(client.known_ring().iter().flat_map(|ring| &ring.members).map(|member| member.address.clone()));
-
-    match Client::connect_with(&addresses, connector).await {
-        Ok(renewed) if renewed.known_ring().is_some() => *client = renewed,
-        Err(refusal @ ClientError::Refused { .. }) => return Err(refusal.into()),
-        _ => {}
-    }
-    Ok(())
-}
-
-/// Repeats an attempt for as long as the cluster is unavailable, and reports the first failure.
-async fn persist<T>(mut attempt: impl AsyncFnMut() -> Result<T, Exit>) -> Result<T, Exit> {
-    let mut retry = Retry::for_up_to(Duration::MAX);
-    let mut is_reported = false;
-    loop {
-        let message = match attempt().await {
-            Err(Exit { code: Exit::UNAVAILABLE, message }) => message.unwrap_or_default(),
-            result => return result,
-        };
-        if !std::mem::replace(&mut is_reported, true) {
-            output::eprint_line(format!("henge: retrying until it succeeds: {message}"));
-        }
-        retry.after(&SystemRuntime, Failure::new(FailureKind::Unavailable, message)).await?;
-    }
 }
 
 /// Only a peer can tell that a saved cursor belongs to another cluster, and it does not know the file.

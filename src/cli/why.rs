@@ -3,6 +3,7 @@
 use super::dotted_key::{self, Access};
 use super::key_path::{Database, KeyPath};
 use super::layout::plural;
+use super::point_in_time::rfc3339;
 use super::{Exit, GlobalArgs, layout, output};
 use crate::client::Client;
 use crate::gateway::json::{dot_text, kind_text, name_text, why_json};
@@ -12,7 +13,6 @@ use crate::ring::MemberId;
 use crate::vclock::Kind;
 use crate::wire::escaped;
 use comfy_table::Table;
-use std::time::Duration;
 
 /// The flags of `henge why`.
 #[derive(clap::Args, Clone, Debug)]
@@ -227,13 +227,7 @@ fn names(explained: &Explained, members: &[MemberId]) -> String {
 
 /// Formats Unix milliseconds as UTC.
 pub(super) fn time_text(ms: u64) -> String {
-    // The longest TTL ends after the last year that RFC 3339 has.
-    const YEAR_10000_MS: u64 = 253_402_300_800_000;
-    if ms >= YEAR_10000_MS {
-        return "a time after the year 9999".to_string();
-    }
-    let time = humantime::format_rfc3339_millis(std::time::UNIX_EPOCH + Duration::from_millis(ms));
-    time.to_string().replace('T', " ").replace('Z', " UTC")
+    rfc3339(ms).replace('T', " ").replace('Z', " UTC")
 }
 
 #[cfg(test)]

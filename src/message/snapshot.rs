@@ -63,6 +63,9 @@ pub enum Restored {
     Conflict = 3,
     /// The whole snapshot has expired, so nothing was written.
     Expired = 4,
+    /// The key has been deleted, as by an undo of its creation. No peer sends this.
+    #[doc(hidden)]
+    Deleted = 5,
 }
 
 impl Restored {

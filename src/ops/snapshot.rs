@@ -1,8 +1,10 @@
 //! Reading and restoring keys in their lossless form.
 
-use super::{Backend, Consistency, Lookup, Part, Read, Verdict, invalid};
+use super::{Backend, Change, Consistency, Lookup, Part, Read, Verdict, invalid};
+use crate::message::operation::Edit;
 use crate::message::{
-    Condition, ETag, Failure, Found, KeySnapshot, KeyStep, Quorum, RestoreMode, Restored, StepWrite, TransactionRequest, Value,
+    Condition, ETag, Expiry, Failure, Found, KeySnapshot, KeyStep, Quorum, RestoreMode, Restored, StepWrite, TransactionRequest,
+    Value,
 };
 use bytes::Bytes;
 
@@ -46,6 +48,38 @@ pub(crate) async fn restore(
 
     let results: Option<Vec<Restored>> = outcome.results.iter().map(|result| Restored::from_number(result.number?)).collect();
     results.filter(|_| outcome.succeeded()).ok_or_else(invalid_response)
+}
+
+/// Makes keys of one partition equal to encoded snapshots, and deletes those that have none. With `is_whole`, the keys must share
+/// a hash tag, and a backup sees all or none of the change. Without it, there must be no key to delete.
+pub(crate) async fn replace(
+    backend: &impl Backend,
+    keys: &[(Bytes, Option<Bytes>)],
+    is_whole: bool,
+    deadline_ms: u32,
+) -> Result<(), Failure> {
+    let delete = |key: &Bytes| KeyStep::new(key.clone()).then(Edit { change: Change::DELETE_KEY, expiry: Expiry::Never });
+    let step = |(key, packed): &(Bytes, Option<Bytes>)| match packed {
+        Some(packed) => KeyStep::new(key.clone()).then(StepWrite::Restore(packed.clone(), RestoreMode::Replace)),
+        None => delete(key),
+    };
+    let mut transaction = TransactionRequest { deadline_ms, ..TransactionRequest::new(keys.iter().map(step)) };
+    if is_whole {
+        // This is always true. Restores without any condition count as independent.
+        transaction.steps[0].conditions.push(Condition::NoneMatches(Vec::new()));
+    }
+    let outcome = backend.transact(transaction).await?;
+    if outcome.results.len() != keys.len() {
+        return Err(invalid_response());
+    }
+
+    // A snapshot that has expired leaves the key's old value.
+    for ((key, packed), result) in keys.iter().zip(outcome.results) {
+        if packed.is_some() && result.number.and_then(Restored::from_number) == Some(Restored::Expired) {
+            backend.transact(TransactionRequest { deadline_ms, ..TransactionRequest::new([delete(key)]) }).await?;
+        }
+    }
+    Ok(())
 }
 
 /// Restores one encoded snapshot, if the condition holds for the key.

@@ -15,12 +15,12 @@ use std::collections::BTreeMap;
 use std::process::Stdio;
 use tokio::io::AsyncReadExt;
 
-const WRITERS: u64 = 8;
+pub(super) const WRITERS: u64 = 8;
 const DOCUMENTS: usize = 2_000;
 
 /// Registers user after user under one hash tag, as in the manual's recipe for unique addresses. Each transaction also deletes an
 /// earlier user, and counts in a key that has the tag as its whole name.
-async fn register(client: &Client, writer: u64, is_running: &Cell<bool>) {
+pub(super) async fn register(client: &Client, writer: u64, is_running: &Cell<bool>) {
     for number in (0u64..).take_while(|_| is_running.get()) {
         let key = |kind: &str, number: u64| KeyOperation::new(format!("{{users}}{kind}:{writer}:{number}"));
         let put = || Mutation::Put(bytes(b"x"), Expiry::Never);

@@ -11,9 +11,7 @@ use super::spool::{Entries, Entry, Group, Spool};
 use crate::auth::{BUCKETS_ROOT, is_bucket_key};
 use crate::cli::Exit;
 use crate::cli::clock::RemoteClock;
-use crate::cli::key_filter::KeyFilter;
-use crate::limits::{BATCH_IN_FLIGHT_MAX, CHANGES_PAGE_KEYS_MAX, TRANSACTION_OPERATIONS_MAX};
-use crate::message::changes::Subject;
+use crate::limits::TRANSACTION_OPERATIONS_MAX;
 use crate::message::{Failure, KeySnapshot};
 use crate::ops::{CopiedPage, PartitionCopy, Retry, Scan, unexpected_reply};
 use crate::system::SystemRuntime;
@@ -33,7 +31,6 @@ use tokio::time::Instant;
 /// have lost its cursor.
 const COPIES_MAX: usize = 16;
 const YIELDING_COPIES_MAX: usize = 2;
-const YIELDING_PAGE_KEYS: u32 = 256;
 /// This many closed partitions take turns in the backup, so that a restore finds work for several proposers at a time.
 const INTERLEAVED_MAX: usize = 8;
 /// The keys of one partition whose large objects are downloaded at a time.
@@ -48,8 +45,6 @@ struct Backup {
     started_ms: u64,
     /// The keys of the S3 buckets, which are written first.
     buckets: BTreeSet<Bytes>,
-    /// Its holder pauses, so that the pauses of all copies add up.
-    pause_turn: Mutex<()>,
 }
 
 /// The copy of one partition.
@@ -71,17 +66,13 @@ pub(super) async fn copy(
     spool_directory: PathBuf,
     mut sink: Sink,
 ) -> Result<Sink, Exit> {
-    let subject = match &source.filter {
-        KeyFilter::AllDatabases => Subject::AllDatabases,
-        KeyFilter::Prefix(prefix) => Subject::Prefix(prefix.clone()),
-    };
-    let mut waiting = PartitionCopy::of_each_partition(&subject, partition_count, Duration::ZERO).into_iter();
+    let mut waiting = PartitionCopy::of_each_partition(&source.filter.subject(), partition_count, Duration::ZERO).into_iter();
     // Otherwise the first backup to fail would be the first that is too large for its spools' memory.
     tempfile::tempfile_in(&spool_directory).map_err(|error| spool_error(&spool_directory, &error))?;
     let started_ms = RemoteClock::of_cluster(&source.client).await?.earliest_ms();
     let buckets = write_buckets(&source, &mut sink).await?;
     let sink = Mutex::new(sink);
-    let backup = Arc::new(Backup { source, sink, spool_directory, started_ms, buckets, pause_turn: Mutex::new(()) });
+    let backup = Arc::new(Backup { source, sink, spool_directory, started_ms, buckets });
 
     let mut running = JoinSet::new();
     let mut closed = VecDeque::new();
@@ -190,7 +181,7 @@ impl Partition {
             return Ok(());
         }
 
-        let round_trip = took / keys.len().div_ceil(BATCH_IN_FLIGHT_MAX) as u32;
+        let page_keys = keys.len();
         let mut old_keys = 0;
         for (key, packed) in keys {
             let is_final = self.reopened.as_ref().is_some_and(|groups| !groups.contains(&Group::of(&key)));
@@ -214,7 +205,8 @@ impl Partition {
         }
 
         // Only a first listing yields. A copy that yielded for new writes would fall behind them for good.
-        self.yield_for(if self.listings == 1 { old_keys } else { 0 }, round_trip, has_clients).await;
+        let old_keys = if self.listings == 1 { old_keys } else { 0 };
+        self.copy.set_page_keys(self.backup.source.pace.after_page(old_keys, page_keys, took, has_clients).await);
         Ok(())
     }
 
@@ -290,22 +282,6 @@ impl Partition {
             }
         }
         Ok(Ok(()))
-    }
-
-    async fn yield_for(&mut self, keys: usize, round_trip: Duration, has_clients: bool) {
-        let pace = &self.backup.source.pace;
-        let now = Instant::now();
-        let mut pause = Duration::ZERO;
-        for _ in 0..keys {
-            pace.record(now - round_trip, now, has_clients);
-            pause += pace.next_pause(now).unwrap_or_default();
-        }
-
-        self.copy.set_page_keys(if pause.is_zero() { CHANGES_PAGE_KEYS_MAX as u32 } else { YIELDING_PAGE_KEYS });
-        if !pause.is_zero() {
-            let _turn = self.backup.pause_turn.lock().await;
-            tokio::time::sleep(pause).await;
-        }
     }
 }
 

@@ -3,17 +3,16 @@
 use super::sink::{SerialData, Sink};
 use super::source::{Source, failed};
 use super::summary::{self, Summary};
-use super::{Args, by_key, by_partition, is_stdout};
+use super::{Args, bucket, by_key, by_partition, is_stdout};
 use crate::backup::{Losses, Origin};
-use crate::cli::cluster::survey::inspect;
+use crate::cli::follow::has_copies;
 use crate::cli::key_filter::KeyFilter;
 use crate::cli::patience::Patience;
 use crate::cli::serial::{SerialSource, UsedDatabases};
 use crate::cli::{Exit, GlobalArgs, libraries, output};
 use crate::client::Client;
-use crate::message::{Quorum, RingTable};
+use crate::message::Quorum;
 use crate::system::wall_ms;
-use futures_util::future::select_ok;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -21,7 +20,7 @@ pub(super) async fn run(args: &Args, filter: KeyFilter, global: &GlobalArgs) -> 
     let client = global.connect().await?;
     let ring = client.ring_table().await?;
     let origin = Origin { cluster: ring.cluster, started_ms: wall_ms(), prefix: filter.prefix() };
-    let obstacle = obstacle_to_whole_transactions(&client, &ring, args.r, global).await?;
+    let obstacle = obstacle_to_whole_transactions(&client, args.r, global).await?;
 
     let progress = summary::progress(None);
     let source = Arc::new(Source::new(client, filter.clone(), args.r, Patience::new(args.patience, &progress), ring.members.len()));
@@ -55,7 +54,7 @@ pub(super) async fn run(args: &Args, filter: KeyFilter, global: &GlobalArgs) -> 
         serial_data.libraries = read.map_err(|failure| failed("read the function libraries", failure))?;
     }
 
-    let bucket = source.read_bucket().await?;
+    let bucket = bucket::BucketReader::default().read(&source.client, &filter, args.r, &source.patience).await?;
     let mut sink = Sink::create(&args.dest, origin, bucket, serial_data, &progress)?;
 
     if let Some(obstacle) = obstacle {
@@ -69,19 +68,12 @@ pub(super) async fn run(args: &Args, filter: KeyFilter, global: &GlobalArgs) -> 
 }
 
 /// Why the keys must be read one by one, if they must.
-async fn obstacle_to_whole_transactions(
-    client: &Client,
-    ring: &RingTable,
-    r: Quorum,
-    global: &GlobalArgs,
-) -> Result<Option<&'static str>, Exit> {
+async fn obstacle_to_whole_transactions(client: &Client, r: Quorum, global: &GlobalArgs) -> Result<Option<&'static str>, Exit> {
     if r != Quorum::Default {
         return Ok(Some("since -r is not quorum"));
     }
 
-    let addresses = global.peer.iter().chain(ring.members.iter().map(|member| &member.address));
-    let (report, _) = select_ok(addresses.map(|address| Box::pin(inspect(address, client.connector())))).await?;
-    let is_old = report.ring.is_some_and(|ring| !ring.config.has_copies());
+    let is_old = !has_copies(client, &global.peer).await?;
     Ok(is_old.then_some("until all peers run this release, and you have run `henge cluster upgrade`"))
 }
 

@@ -1,6 +1,7 @@
 //! Makes a backup yield to the cluster's clients. While the peers report any, reads start in small bursts, with pauses that grow
 //! with their latency. As in LEDBAT (RFC 6817), delay shows that clients are waiting too.
 
+use crate::limits::{BATCH_IN_FLIGHT_MAX, CHANGES_PAGE_KEYS_MAX};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::time::Instant;
@@ -14,9 +15,13 @@ const PAUSE_MIN: Duration = Duration::from_millis(2);
 const PAUSE_MAX: Duration = Duration::from_millis(16);
 /// How long a report of clients holds. Some peers may have none.
 const REPORT_LIFETIME: Duration = Duration::from_secs(1);
+/// The keys of a page of the change feed, while the backup yields.
+const YIELDING_PAGE_KEYS: u32 = 256;
 
 pub(super) struct Pace {
     burst_reads: usize,
+    /// Its holder pauses, so that the pauses of all partitions add up.
+    pause_turn: tokio::sync::Mutex<()>,
     state: Mutex<State>,
 }
 
@@ -32,7 +37,7 @@ struct State {
 
 impl Pace {
     pub fn new(peers: usize) -> Pace {
-        Pace { burst_reads: BURST_READS * peers, state: Mutex::default() }
+        Pace { burst_reads: BURST_READS * peers, pause_turn: tokio::sync::Mutex::new(()), state: Mutex::default() }
     }
 
     /// Records a read that was sent at `sent`, and whether its coordinator has other clients.
@@ -58,6 +63,24 @@ impl Pace {
         state.reads += 1;
         let is_due = state.reads.is_multiple_of(self.burst_reads) && state.yields_until.is_some_and(|until| now < until);
         is_due.then(|| (PAUSE_MIN + 2 * state.delay).min(PAUSE_MAX))
+    }
+
+    /// Pauses for `keys` of the `page_keys` in a page that took this long. Returns the size for the next page.
+    pub async fn after_page(&self, keys: usize, page_keys: usize, took: Duration, has_clients: bool) -> u32 {
+        let now = Instant::now();
+        let round_trip = took / page_keys.div_ceil(BATCH_IN_FLIGHT_MAX).max(1) as u32;
+        let mut pause = Duration::ZERO;
+        for _ in 0..keys {
+            self.record(now - round_trip, now, has_clients);
+            pause += self.next_pause(now).unwrap_or_default();
+        }
+        if pause.is_zero() {
+            return CHANGES_PAGE_KEYS_MAX as u32;
+        }
+
+        let _turn = self.pause_turn.lock().await;
+        tokio::time::sleep(pause).await;
+        YIELDING_PAGE_KEYS
     }
 
     fn state(&self) -> MutexGuard<'_, State> {

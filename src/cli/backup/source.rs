@@ -1,6 +1,5 @@
 //! The cluster that is backed up, and the reads that both ways of copying it share.
 
-use super::bucket;
 use super::pace::Pace;
 use super::prefetch::{Prefetched, Prefetcher};
 use super::sink::Sink;
@@ -10,7 +9,6 @@ use crate::cli::key_filter::KeyFilter;
 use crate::cli::patience::Patience;
 use crate::client::Client;
 use crate::client::download::Download;
-use crate::message::bucket_key::bucket_of_prefix;
 use crate::message::{Failure, KeySnapshot, Quorum};
 use crate::ops::snapshot::{self, SnapshotRead};
 use crate::ops::{Scan, Walk};
@@ -64,21 +62,6 @@ impl Source {
         self.walk(first_key).keys(&self.client).await.map(drop).map_err(unlisted)
     }
 
-    /// The S3 bucket of the selected objects, if the backup includes one.
-    pub async fn read_bucket(&self) -> Result<Option<KeySnapshot>, Exit> {
-        let Some(key) = bucket_of_prefix(&self.filter.prefix()) else { return Ok(None) };
-
-        match self.patience.retry(|| snapshot::read(&self.client, key.clone(), self.r, u32::MAX)).await {
-            Ok((read, _)) => Ok(whole(read)?.and_then(|(snapshot, _)| bucket::include(snapshot))),
-            // A token for the objects alone can still back up those.
-            Err(failure) if failure.is_permission_denied() => {
-                bucket::leave_out(&key, "since the token may not read that key; give it that prefix too");
-                Ok(None)
-            }
-            Err(failure) => Err(unreadable(&key, failure)),
-        }
-    }
-
     pub async fn read(&self, key: &Bytes, bytes_max: u32) -> Result<SnapshotRead, Exit> {
         let sent = Instant::now();
         let read = self.patience.retry(|| snapshot::read(&self.client, key.clone(), self.r, bytes_max)).await;
@@ -112,7 +95,7 @@ impl Source {
 }
 
 /// The download of a key's large objects, one after the other.
-pub(super) struct Objects {
+pub(in crate::cli) struct Objects {
     /// The next one is last.
     downloads: Vec<Download>,
     prefetched: std::vec::IntoIter<Bytes>,

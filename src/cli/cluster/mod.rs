@@ -16,7 +16,7 @@ mod wait;
 
 use super::confirm::confirm;
 use super::status::verdict::{self, CanStopArgs, WaitArgs};
-use super::{Exit, GlobalArgs, output};
+use super::{Exit, GlobalArgs, follow, output};
 use crate::client::Connector;
 use crate::gateway::json::membership_json;
 use crate::limits;
@@ -106,6 +106,11 @@ enum Action {
     Wait(WaitArgs),
     /// Say whether a member can be stopped now without any key becoming unavailable; exit code 3 if not
     CanStop(CanStopArgs),
+    /// Stop showing a continuous backup or a mirror that has ended for good
+    ForgetFollower {
+        /// Its name, as `henge status` shows it
+        name: String,
+    },
 }
 
 #[derive(clap::Args, Clone, Copy, Debug)]
@@ -140,6 +145,7 @@ pub async fn run(args: Args, global: &GlobalArgs) -> Result<(), Exit> {
         Action::Status { wait } => return status(wait, global).await,
         Action::Wait(args) => return verdict::wait(args, global).await,
         Action::CanStop(args) => return verdict::can_stop(args, global).await,
+        Action::ForgetFollower { name } => return follow::forget(&name, global).await,
     };
     change(&intent, flags, global).await
 }

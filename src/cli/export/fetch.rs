@@ -30,13 +30,13 @@ pub(super) struct Exported {
     /// True if the value may have losses that were not looked for.
     pub(super) is_uninspected: bool,
     /// A large string, whose data is read only when it is next, so that one is in memory at a time.
-    large_string: Option<LargeString>,
+    pub(super) large_string: Option<LargeString>,
 }
 
 /// An object that GET can return.
-struct LargeString {
-    object: Manifest,
-    expiry_ms: u64,
+pub(super) struct LargeString {
+    pub(super) object: Manifest,
+    pub(super) expiry_ms: u64,
 }
 
 #[derive(Clone)]
@@ -50,6 +50,67 @@ pub(super) struct Fetcher {
     pub(super) inspects: bool,
 }
 
+impl Exported {
+    /// A key without a line.
+    pub(super) fn new(key: Bytes) -> Exported {
+        Exported { key, line: Vec::new(), losses: Vec::new(), is_uninspected: false, large_string: None }
+    }
+
+    /// Sets the line and the losses, from the key's newest value and its first expiry.
+    pub(super) fn fill(
+        &mut self,
+        value: Option<&Value>,
+        has_siblings: bool,
+        mut expiry_ms: u64,
+        inspection: Option<Inspection>,
+        format: Format,
+    ) {
+        let object = value.and_then(Manifest::of);
+        let is_exportable = |object: &Manifest| format == Format::Resp && object.length <= RESP_COMMAND_BYTES_MAX as u64;
+        let Some(value) = value.filter(|_| object.as_ref().is_none_or(is_exportable)) else {
+            return self.losses.push(Loss::LargeObject);
+        };
+
+        if has_siblings {
+            self.losses.push(Loss::Siblings);
+        }
+        if matches!(value, Value::Typed(typed) if typed.has_attributes()) {
+            self.losses.push(Loss::S3Metadata);
+        }
+        if let Some(inspection) = inspection {
+            self.losses.extend(inspection.losses);
+            expiry_ms = inspection.latest_expiry_ms.unwrap_or(expiry_ms);
+        }
+
+        if format == Format::Resp {
+            if matches!(value.key_type(), KeyType::Document | KeyType::Mixed) {
+                self.losses.push(Loss::Document);
+            }
+            match object {
+                Some(object) => self.large_string = Some(LargeString { object, expiry_ms }),
+                None => self.line = commands::of_value(key_name(&self.key), value, expiry_ms),
+            }
+            return;
+        }
+
+        let exceeds_limit = match value {
+            Value::Json(json) => {
+                // A leaf takes at least two bytes.
+                let is_large = json.len() > DOCUMENT_BYTES_MAX.min(2 * DOCUMENT_LEAVES_MAX);
+                is_large && replace::leaves_of_long_text(json, &Path::ROOT).is_err()
+            }
+            Value::Counter(digits) => String::from_utf8_lossy(digits).parse::<i64>().is_err(),
+            Value::Set(members) => replace::check_set(&Vec::from_iter(members.iter())).is_err(),
+            Value::Bytes(_) | Value::Typed(_) => false,
+        };
+
+        self.line = line::encode(&self.key, value, expiry_ms);
+        if exceeds_limit || self.line.len() > RECORD_BYTES_MAX {
+            self.losses.push(Loss::Oversized);
+        }
+    }
+}
+
 impl Fetcher {
     /// The selected keys, in order.
     pub(super) fn all(&self) -> impl Stream<Item = Result<Exported, Failure>> {
@@ -59,7 +120,7 @@ impl Fetcher {
 
     async fn export(self, key: Bytes) -> Result<Exported, Failure> {
         let read = Read { r: self.r, consistency: Consistency::Strict, last_writer_wins: true, ..Read::of(key.clone()) };
-        let mut exported = Exported { key, line: Vec::new(), losses: Vec::new(), is_uninspected: false, large_string: None };
+        let mut exported = Exported::new(key);
         let lookup = self.retry.clone().run(&SystemRuntime, || read.send(&self.client)).await?;
         let Some(found) = lookup.into_found() else {
             // The newest sibling may have expired.
@@ -71,56 +132,12 @@ impl Fetcher {
             return Ok(exported);
         };
 
-        let object = found.value.as_ref().and_then(Manifest::of);
-        let is_exportable = |object: &Manifest| self.format == Format::Resp && object.length <= RESP_COMMAND_BYTES_MAX as u64;
-        let Some(value) = found.value.as_ref().filter(|_| object.as_ref().is_none_or(is_exportable)) else {
-            exported.losses.push(Loss::LargeObject);
-            return Ok(exported);
-        };
-
-        if found.hidden > 0 {
-            exported.losses.push(Loss::Siblings);
+        let mut inspection = None;
+        if let Some(value) = found.value.as_ref().filter(|_| loss::needs_inspection(&found)) {
+            inspection = self.inspect(&exported.key, value).await;
+            exported.is_uninspected = inspection.is_none();
         }
-        if matches!(value, Value::Typed(typed) if typed.has_attributes()) {
-            exported.losses.push(Loss::S3Metadata);
-        }
-
-        let mut expiry_ms = found.expiry_ms;
-        if loss::needs_inspection(&found) {
-            match self.inspect(&exported.key, value).await {
-                Some(inspection) => {
-                    exported.losses.extend(inspection.losses);
-                    expiry_ms = inspection.latest_expiry_ms.unwrap_or(expiry_ms);
-                }
-                None => exported.is_uninspected = true,
-            }
-        }
-
-        if self.format == Format::Resp {
-            if matches!(value.key_type(), KeyType::Document | KeyType::Mixed) {
-                exported.losses.push(Loss::Document);
-            }
-            match object {
-                Some(object) => exported.large_string = Some(LargeString { object, expiry_ms }),
-                None => exported.line = commands::of_value(key_name(&exported.key), value, expiry_ms),
-            }
-            return Ok(exported);
-        }
-
-        let exceeds_limit = match value {
-            Value::Json(json) => {
-                let is_large = json.len() > DOCUMENT_BYTES_MAX || found.dots.len() > DOCUMENT_LEAVES_MAX;
-                is_large && replace::leaves_of_long_text(json, &Path::ROOT).is_err()
-            }
-            Value::Counter(digits) => String::from_utf8_lossy(digits).parse::<i64>().is_err(),
-            Value::Set(members) => replace::check_set(&Vec::from_iter(members.iter())).is_err(),
-            Value::Bytes(_) | Value::Typed(_) => false,
-        };
-
-        exported.line = line::encode(&exported.key, value, expiry_ms);
-        if exceeds_limit || exported.line.len() > RECORD_BYTES_MAX {
-            exported.losses.push(Loss::Oversized);
-        }
+        exported.fill(found.value.as_ref(), found.hidden > 0, found.expiry_ms, inspection, self.format);
         Ok(exported)
     }
 

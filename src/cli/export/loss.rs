@@ -1,6 +1,6 @@
 //! The ways in which an exported line can differ from the stored key.
 
-use crate::message::{Explained, Found, Value, VersionReport, VersionStatus};
+use crate::message::{Explained, Found, KeySnapshot, Value, VersionStatus};
 use crate::vclock::Kind;
 use serde::Serialize;
 use std::collections::BTreeSet;
@@ -70,21 +70,35 @@ pub(super) struct Inspection {
     pub(super) latest_expiry_ms: Option<u64>,
 }
 
+/// What an inspection needs to know of a version.
+struct Shown<'a> {
+    kind: u8,
+    path: &'a [u8],
+    expiry_ms: u64,
+}
+
 impl Inspection {
     /// `None` if the explanation is incomplete and shows no loss.
     pub(super) fn of(value: &Value, explained: &Explained) -> Option<Inspection> {
-        let shown = || {
-            explained
-                .versions
-                .iter()
-                .filter(|version| matches!(version.status, VersionStatus::Shown | VersionStatus::SiblingNewest))
-        };
-        let is = |version: &VersionReport, kind: Kind| version.kind == kind as u8;
-        let has_nested = |kind| matches!(value, Value::Json(_)) && shown().any(|version| is(version, kind));
+        let shown = explained.versions.iter().filter(|it| matches!(it.status, VersionStatus::Shown | VersionStatus::SiblingNewest));
+        let shown = Vec::from_iter(shown.map(|it| Shown { kind: it.kind, path: it.path.as_bytes(), expiry_ms: it.expiry_ms }));
+        Inspection::of_versions(value, &shown, explained.more == 0)
+    }
+
+    /// `None` if the value has no parts.
+    pub(super) fn of_snapshot(value: &Value, snapshot: &KeySnapshot) -> Option<Inspection> {
+        let parts = snapshot.live().iter().filter(|version| !version.path.is_root());
+        let shown = parts.map(|it| Shown { kind: it.kind as u8, path: it.path.as_bytes(), expiry_ms: it.expires_at.to_stored() });
+        Inspection::of_versions(value, &Vec::from_iter(shown), true)
+    }
+
+    fn of_versions(value: &Value, shown: &[Shown<'_>], has_all: bool) -> Option<Inspection> {
+        let is = |version: &Shown<'_>, kind: Kind| version.kind == kind as u8;
+        let has_nested = |kind| matches!(value, Value::Json(_)) && shown.iter().any(|version| is(version, kind));
 
         // The expiry of a counter is a separate version at the same path.
-        let expiring: BTreeSet<&str> = shown().filter(|version| is(version, Kind::Term)).map(|version| &*version.path).collect();
-        let parts = shown().filter(|version| !is(version, Kind::Amount) || !expiring.contains(&*version.path));
+        let expiring = BTreeSet::from_iter(shown.iter().filter(|version| is(version, Kind::Term)).map(|version| version.path));
+        let parts = shown.iter().filter(|version| !is(version, Kind::Amount) || !expiring.contains(version.path));
         let expiries: BTreeSet<u64> = parts.map(|version| version.expiry_ms).collect();
         let latest = if expiries.contains(&0) { expiries.first() } else { expiries.last() };
         let latest_expiry_ms = if expiries.len() > 1 { latest.copied() } else { None };
@@ -100,7 +114,7 @@ impl Inspection {
             losses.push(Loss::MixedExpiry);
         }
 
-        let is_complete = explained.more == 0 && !expiries.is_empty();
+        let is_complete = has_all && !expiries.is_empty();
         (is_complete || !losses.is_empty()).then_some(Inspection { losses, latest_expiry_ms })
     }
 }

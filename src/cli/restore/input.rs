@@ -3,6 +3,7 @@
 use super::bookmark::{Bookmark, FileCursor};
 use crate::auth::is_bucket_key;
 use crate::backup::{ReadError, Reader, Record};
+use crate::cli::backup::source::Objects;
 use crate::cli::backup::summary::Summary;
 use crate::cli::key_filter::KeyFilter;
 use crate::limits::{TRANSACTION_OPERATIONS_MAX, VALUE_BYTES_MAX};
@@ -133,6 +134,17 @@ impl Input {
         for object in objects {
             sender.try_send(Item::Data(object.clone())).expect("the channel has room for all");
         }
+        Input { items, put_back: None }
+    }
+
+    /// An input that has only the data of a key in another cluster. After a failure, that data ends early.
+    pub fn of_download(mut objects: Objects) -> Input {
+        let (sender, items) = mpsc::channel(2);
+        tokio::spawn(async move {
+            while let Ok(Some(piece)) = objects.next().await
+                && sender.send(Item::Data(piece)).await.is_ok()
+            {}
+        });
         Input { items, put_back: None }
     }
 
@@ -337,7 +349,7 @@ impl Batcher {
     }
 }
 
-fn takes_several_writes(snapshot: &KeySnapshot, packed: &[u8]) -> bool {
+pub(in crate::cli) fn takes_several_writes(snapshot: &KeySnapshot, packed: &[u8]) -> bool {
     packed.len() > WRITE_BYTES_MAX || snapshot.objects().next().is_some()
 }
 

@@ -6,10 +6,12 @@
 use super::Target;
 use super::bookmark::Bookmark;
 use super::input::{HeldKey, Input, LargeKey, ObjectData, WRITE_BYTES_MAX};
+use crate::cli::backup::source::Objects;
 use crate::cli::backup::summary::quoted;
+use crate::client::Client;
 use crate::client::upload::{INTERRUPTIONS_MAX, UploadError};
 use crate::message::{Condition, ETag, Failure, FailureKind, KeySnapshot, Mutation, RestoreMode, Restored};
-use crate::ops::{Change, Guard, Upload, Verdict, Write, WriteOptions, snapshot};
+use crate::ops::{Change, Guard, Upload, Verdict, Write, WriteOptions, Written, snapshot};
 use crate::system::SystemRuntime;
 use bytes::Bytes;
 use std::sync::atomic::Ordering::Relaxed;
@@ -30,13 +32,21 @@ struct Probe {
     /// The number of leading parts that make up the key; `None` if it has other contents.
     parts: Option<usize>,
     etag: Option<ETag>,
+    /// True if the restore may change the key from this state.
+    is_replaceable: bool,
 }
 
 /// Restores a key, and consumes its data. Returns `None` if the backup withdraws the key, or ends within it.
 pub(super) async fn restore(target: &Target, large: &LargeKey, input: &mut Input) -> Result<Option<Restored>, Failure> {
     let LargeKey { key, snapshot, bookmark } = large;
-    let mut state = KeyInParts { target, key, parts: snapshot.parts(WRITE_BYTES_MAX), bookmark: bookmark.as_ref(), written: None };
-    let restored = if has_expired(target, snapshot) { Ok(Some(Restored::Expired)) } else { state.write_all(input).await };
+    let mut state = KeyInParts { bookmark: bookmark.as_ref(), ..KeyInParts::new(target, key, snapshot) };
+    let restored = if has_expired(target, snapshot) {
+        Ok(Some(Restored::Expired))
+    } else if target.is_dry_run {
+        state.preview().await.map(Some)
+    } else {
+        state.write_all(input).await
+    };
     if restored.as_ref().is_err_and(|failure| !super::is_rejection(failure)) {
         // This ends the whole restore, so the rest of the key's data need not be read.
         return restored;
@@ -57,7 +67,7 @@ pub(super) async fn restore(target: &Target, large: &LargeKey, input: &mut Input
 /// Like [`restore`], but independent of the backup's input, so that many can run at once.
 pub(super) async fn restore_held(target: &Target, held: HeldKey) -> Result<Option<Restored>, Failure> {
     // Comparing a key first is one transaction of three. It can be saved while the keys turn out to be absent.
-    if target.expects_absent_keys.load(Relaxed) && create(target, &held).await {
+    if target.writes_at_once() && target.expects_absent_keys.load(Relaxed) && create(target, &held).await {
         return Ok(Some(Restored::Created));
     }
 
@@ -68,6 +78,36 @@ pub(super) async fn restore_held(target: &Target, held: HeldKey) -> Result<Optio
     Ok(restored)
 }
 
+/// Deletes a key, if the restore may replace it.
+pub(super) async fn delete(target: &Target, key: &Bytes) -> Result<Restored, Failure> {
+    let state = KeyInParts::new(target, key, &KeySnapshot::default());
+    let attempt = || async {
+        match state.probe(&[0]).await? {
+            Probe { parts: Some(_), .. } | Probe { etag: None, .. } => Ok(Restored::Unchanged),
+            Probe { is_replaceable: false, .. } => Ok(Restored::Conflict),
+            Probe { etag: Some(etag), .. } if target.is_dry_run || state.delete_version(etag).await? => Ok(Restored::Deleted),
+            Probe { .. } => Err(racing_client()),
+        }
+    };
+    target.patience.retry(attempt).await
+}
+
+impl Target {
+    /// Makes a key equal to its snapshot in another cluster. False if a large object has gone from there.
+    pub(in crate::cli) async fn copy_from(&self, source: &Client, key: &Bytes, snapshot: KeySnapshot) -> Result<bool, Failure> {
+        if has_expired(self, &snapshot) {
+            return delete(self, key).await.map(|_| true);
+        }
+        if KeyInParts::new(self, key, &snapshot).preview().await? == Restored::Unchanged {
+            return Ok(true);
+        }
+
+        let mut input = Input::of_download(Objects::of(source, key, &snapshot));
+        let restored = restore(self, &LargeKey { key: key.clone(), snapshot, bookmark: None }, &mut input).await?;
+        Ok(restored.is_some_and(|restored| !matches!(restored, Restored::Conflict | Restored::Expired)))
+    }
+}
+
 /// Makes one attempt to upload a key that is a single object, on the condition that it is absent. Returns true if that has worked.
 async fn create(target: &Target, HeldKey { key, snapshot, objects, .. }: &HeldKey) -> bool {
     let parts = snapshot.parts(WRITE_BYTES_MAX);
@@ -76,11 +116,26 @@ async fn create(target: &Target, HeldKey { key, snapshot, objects, .. }: &HeldKe
         return false;
     }
 
-    let sent = send(target, key, part, Condition::Absent, RestoreMode::Add, &mut &data[..]).await;
+    let sent = send(target, key, part, Condition::Absent, RestoreMode::Replace, &mut &data[..]).await;
     matches!(sent, Ok(Verdict::Applied { .. }))
 }
 
-impl KeyInParts<'_> {
+impl<'a> KeyInParts<'a> {
+    fn new(target: &'a Target, key: &'a Bytes, snapshot: &KeySnapshot) -> KeyInParts<'a> {
+        KeyInParts { target, key, parts: snapshot.parts(WRITE_BYTES_MAX), bookmark: None, written: None }
+    }
+
+    /// The result that [`KeyInParts::write_all`] would have.
+    async fn preview(&self) -> Result<Restored, Failure> {
+        let digests = self.digests();
+        Ok(match self.target.patience.retry(|| self.probe(&digests)).await? {
+            Probe { parts: Some(parts), .. } if parts == self.parts.len() => Restored::Unchanged,
+            Probe { is_replaceable: false, .. } => Restored::Conflict,
+            Probe { parts: Some(_), .. } => Restored::Created,
+            Probe { parts: None, .. } => Restored::Replaced,
+        })
+    }
+
     async fn write_all(&mut self, input: &mut Input) -> Result<Option<Restored>, Failure> {
         for index in 0..self.parts.len() {
             let mut data = input.object(data_length(&self.parts[index]));
@@ -108,11 +163,14 @@ impl KeyInParts<'_> {
                 return Ok(true);
             }
 
-            let Probe { parts, etag } = self.target.patience.retry(|| self.probe(&digests)).await?;
+            let Probe { parts, etag, is_replaceable } = self.target.patience.retry(|| self.probe(&digests)).await?;
             let (mode, effect) = match parts {
                 Some(parts) if parts > index => return Ok(true),
+                _ if !is_replaceable => return Ok(false),
+                // An absent key may have expired versions, which must not stay beside the new ones.
+                Some(_) if digests[index] == 0 => (RestoreMode::Replace, Restored::Created),
+                None if digests[index] == 0 => (RestoreMode::Replace, Restored::Replaced),
                 Some(parts) if parts == index => (RestoreMode::Add, Restored::Created),
-                _ if self.target.mode == RestoreMode::Replace && digests[index] == 0 => (RestoreMode::Replace, Restored::Replaced),
                 _ => return Ok(false),
             };
 
@@ -138,7 +196,7 @@ impl KeyInParts<'_> {
 
             let failure = match sent {
                 Ok(Verdict::Applied { .. }) => return Ok(true),
-                Ok(Verdict::ConditionFailed { .. }) => Failure::new(FailureKind::Unavailable, "another client is changing the key"),
+                Ok(Verdict::ConditionFailed { .. }) => racing_client(),
                 Err(UploadError::Interrupted(failure)) if interruptions < INTERRUPTIONS_MAX => {
                     // The time spent uploading was no outage.
                     interruptions += 1;
@@ -177,11 +235,17 @@ impl KeyInParts<'_> {
 
     /// Deletes the key if it consists of parts.
     async fn delete(&self) -> Result<(), Failure> {
-        if let Probe { parts: Some(_), etag: Some(etag) } = self.probe(&self.digests()).await? {
-            let options = only_if(Condition::Matches(vec![etag]));
-            Write { key: self.key.clone(), change: Change::DELETE_KEY, options }.send(&self.target.client).await?;
+        if let Probe { parts: Some(_), etag: Some(etag), .. } = self.probe(&self.digests()).await? {
+            self.delete_version(etag).await?;
         }
         Ok(())
+    }
+
+    /// False if the key has another tag by now.
+    async fn delete_version(&self, etag: ETag) -> Result<bool, Failure> {
+        let options = only_if(Condition::Matches(vec![etag]));
+        let written = Write { key: self.key.clone(), change: Change::DELETE_KEY, options }.send(&self.target.client).await?;
+        Ok(!matches!(written, Written::Transacted(outcome) if !outcome.succeeded()))
     }
 
     /// The key's digest, as of now, after each number of parts from none to all.
@@ -197,9 +261,14 @@ impl KeyInParts<'_> {
 
     async fn probe(&self, digests: &[u128]) -> Result<Probe, Failure> {
         // Expired parts repeat a digest, and the last of them counts.
-        let last_first: Vec<u128> = digests.iter().rev().copied().collect();
-        let (index, etag) = snapshot::find_digest(&self.target.client, self.key.clone(), &last_first).await?;
-        Ok(Probe { parts: index.map(|index| self.parts.len() - index), etag })
+        let expected = self.target.expected_digest(self.key);
+        let candidates = Vec::from_iter(digests.iter().rev().copied().chain([expected]));
+        let (index, etag) = snapshot::find_digest(&self.target.client, self.key.clone(), &candidates).await?;
+
+        // A key that has some of the parts is one whose restore was interrupted. An undo does not create one that was deleted later.
+        let is_expected = index.is_some_and(|index| candidates[index] == expected || candidates[index] != 0);
+        let is_replaceable = is_expected || self.target.mode == RestoreMode::Replace;
+        Ok(Probe { parts: index.and_then(|index| self.parts.len().checked_sub(index)), etag, is_replaceable })
     }
 }
 
@@ -221,6 +290,10 @@ async fn send(
 
     let upload = Upload { key, content_type: object.content_type, length: Some(object.length), options: only_if(condition) };
     client.upload(&upload, Some(Mutation::Restore(part.encode(), mode)), data).await.map(|sent| sent.verdict)
+}
+
+fn racing_client() -> Failure {
+    Failure::new(FailureKind::Unavailable, "another client is changing the key")
 }
 
 fn has_expired(target: &Target, snapshot: &KeySnapshot) -> bool {

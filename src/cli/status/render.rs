@@ -20,6 +20,8 @@ pub(super) fn render(reports: &[Report], ring: &Ring, wide: bool) -> String {
     for report in reports {
         health.add_warnings(&report.name, &report.warnings);
     }
+    let lags_ms = super::followers::least_lags_ms(reports);
+    health.add_stopped_followers(super::followers::warnings(&lags_ms));
     let now = (wall_ms() / 1_000) as i64;
 
     let verdict = format!("Health: {} ({})", health.level().to_uppercase(), health.summary());
@@ -34,7 +36,7 @@ pub(super) fn render(reports: &[Report], ring: &Ring, wide: bool) -> String {
     let tls = security::summary(reports, now);
     // Each peer has all serial keys, unless it is still loading them.
     let serial = reports.iter().filter_map(|report| report.serial.as_ref()).max_by_key(|counts| counts.keys);
-    let summaries = [zones, tls, serial.and_then(SerialCounts::summary), objects, change];
+    let summaries = [zones, tls, serial.and_then(SerialCounts::summary), objects, super::followers::summary(&lags_ms), change];
     let details = summaries.iter().flatten().chain(health.findings().map(|finding| &finding.text));
     if wide {
         lines.extend(details.cloned());

@@ -7,8 +7,7 @@
 //! There may be millions of expiries, so a page appends only its own. The first record has all that came before it.
 
 use crate::base::msgpack;
-use crate::cli::Exit;
-use crate::cli::output_file::OutputFile;
+use crate::cli::{Exit, locked_file};
 use crate::message::changes::Subject;
 use crate::ops::{FollowedPage, Follower};
 use crate::server::file_sync::sync_if_supported;
@@ -16,10 +15,9 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
-use std::fs::{self, File, TryLockError};
+use std::fs::File;
 use std::io::{self, Read, Write};
 use std::os::fd::OwnedFd;
-use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 const MAGIC: &str = "henge watch 1 ";
@@ -113,14 +111,7 @@ impl StateFile {
         let expiries = follower.refreshes().map(|(key, expiry_ms)| (key.clone(), Some(expiry_ms))).collect();
         let text = header_of(&follower.request.subject) + &Record { cursor: follower.request.cursor.clone(), expiries }.encode();
 
-        // The new file is locked before it gets the name.
-        let mut output = OutputFile::create(&self.path)?;
-        let file = output.file().try_clone()?;
-        file.try_lock()?;
-        output.write(text.as_bytes())?;
-        output.commit_durably().map_err(io::Error::other)?;
-
-        self.file = file;
+        self.file = locked_file::replace(&self.path, text.as_bytes())?;
         self.room = text.len().max(GROWTH_BYTES_MIN);
         Ok(())
     }
@@ -143,17 +134,7 @@ impl Record {
 }
 
 fn lock(path: &Path) -> Result<File, StateError> {
-    let file = File::options().read(true).append(true).create(true).open(path)?;
-    if !file.metadata()?.is_file() {
-        return Err(StateError::Foreign);
-    }
-    match file.try_lock() {
-        // The other process has replaced the file meanwhile, and holds the new one.
-        Ok(()) if file.metadata()?.ino() != fs::metadata(path)?.ino() => Err(StateError::InUse),
-        Ok(()) => Ok(file),
-        Err(TryLockError::WouldBlock) => Err(StateError::InUse),
-        Err(TryLockError::Error(error)) => Err(error.into()),
-    }
+    locked_file::lock(path)?.ok_or(StateError::InUse)
 }
 
 fn restore(mut file: &File, follower: &mut Follower) -> Result<(), StateError> {
@@ -193,6 +174,7 @@ fn header_of(subject: &Subject) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use std::fs;
 
     fn follower() -> Follower {
         Follower::new(Subject::Prefix("a".into()))

@@ -24,8 +24,8 @@ type Observer<'a> = dyn FnMut(&Replay, Step<'_>) + 'a;
 /// One change of a copy that catches up.
 #[derive(Clone, Copy)]
 pub(crate) enum Step<'a> {
-    /// An entry with these effects has been applied.
-    Entry(&'a [Effect]),
+    /// This entry has been applied, with these effects.
+    Entry(&'a Bytes, &'a [Effect]),
     /// The copy has been dropped, or replaced by a snapshot.
     Reload,
 }
@@ -34,7 +34,7 @@ impl<'a> Step<'a> {
     /// A reload counts as a flush, since it may change any key.
     pub fn effects(self) -> &'a [Effect] {
         match self {
-            Step::Entry(effects) => effects,
+            Step::Entry(_, effects) => effects,
             Step::Reload => &[Effect::Flush],
         }
     }
@@ -201,8 +201,9 @@ impl<B: Backend> Journal<'_, B> {
                         continue;
                     }
                 );
-                let effects = copy.push(&fragment.ok_or(FormatError::Incomplete)?)?;
-                observe(copy, Step::Entry(&effects));
+                let fragment = fragment.ok_or(FormatError::Incomplete)?;
+                let effects = copy.push(&fragment)?;
+                observe(copy, Step::Entry(&fragment, &effects));
             }
             if let Some(loaded_bytes) = self.loaded_bytes {
                 loaded_bytes.store(copy.dataset.memory_bytes() + copy.unfinished_bytes(), Ordering::Relaxed);

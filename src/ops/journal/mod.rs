@@ -9,7 +9,7 @@ mod salvage;
 pub(crate) use catch_up::{CatchUpError, Step};
 pub(crate) use compact::Compactor;
 pub(crate) use resolve::Resolution;
-pub(crate) use restore::RECORD_BYTES;
+pub(crate) use restore::{KeyRestore, RECORD_BYTES, Replaceable};
 
 use super::{Backend, Consistency, Part, Read, Runtime, unexpected_reply};
 use crate::broken::mutant;

@@ -3,25 +3,53 @@
 use super::Journal;
 use super::catch_up::CatchUpError;
 use crate::message::journal_key::JournalKey;
-use crate::message::{Failure, FailureKind, RestoreMode, Restored};
+use crate::message::{Failure, FailureKind, Restored};
 use crate::ops::Backend;
-use crate::serial::{Catalog, Dataset, Effect, Head, Item, KeyChange, Record, Replay, Snapshot};
+use crate::serial::{Catalog, Dataset, Effect, Head, Item, Record, Replay, Snapshot};
+use bytes::Bytes;
 
 /// A record ends with the key that takes it over this size. Most then fit one entry, for which no other writer has to wait.
 pub(crate) const RECORD_BYTES: usize = 128 << 10;
 const PAUSE_ATTEMPTS_MAX: usize = 100;
 
+/// The state that a key should get.
+#[derive(Clone, Debug)]
+pub(crate) struct KeyRestore {
+    pub name: Bytes,
+    /// `None` deletes the key.
+    pub item: Option<Item>,
+    pub replaces: Replaceable,
+}
+
+/// The states of a key that a restore may change. Any other is a conflict.
+#[derive(Clone, Debug)]
+pub(crate) enum Replaceable {
+    Any,
+    /// `None` is an absent key.
+    Only(Option<Item>),
+}
+
+impl KeyRestore {
+    /// The result of restoring the key into a dataset.
+    pub fn outcome(&self, dataset: &Dataset, wall_ms: u64) -> Restored {
+        let unexpired = |item: &Option<Item>| item.as_ref().and_then(|item| item.at(wall_ms));
+        let wanted = unexpired(&self.item);
+        let current = unexpired(&dataset.get(&self.name));
+        match &self.replaces {
+            _ if wanted.is_none() && self.item.is_some() => Restored::Expired,
+            _ if current == wanted => Restored::Unchanged,
+            Replaceable::Only(expected) if unexpired(expected) != current => Restored::Conflict,
+            _ if current.is_none() => Restored::Created,
+            _ if wanted.is_none() => Restored::Deleted,
+            _ => Restored::Replaced,
+        }
+    }
+}
+
 impl<B: Backend> Journal<'_, B> {
-    /// Restores some of the keys of `source`, from the one with index `first`, and returns the result for each. `copy` is kept
-    /// between calls. A call that fails can be repeated. `wall_ms` is the time of the cluster.
-    pub(crate) async fn restore(
-        &self,
-        copy: &mut Replay,
-        source: &Dataset,
-        first: usize,
-        mode: RestoreMode,
-        wall_ms: u64,
-    ) -> Result<Vec<Restored>, Failure> {
+    /// Restores the first few of these keys, and returns the result for each. `copy` is kept between calls. A call that fails can be
+    /// repeated. `wall_ms` is the time of the cluster.
+    pub(crate) async fn restore(&self, copy: &mut Replay, keys: &[KeyRestore], wall_ms: u64) -> Result<Vec<Restored>, Failure> {
         self.catch_up(copy, &mut |_, _| {}).await?;
         if copy.is_inside_record() && self.yield_to_writer(copy.head).await? {
             return Ok(Vec::new());
@@ -30,13 +58,13 @@ impl<B: Backend> Journal<'_, B> {
         let mut record = Record { time_ms: copy.dataset.time_ms, effects: Vec::new() };
         let mut bytes = 0;
         let mut results = Vec::new();
-        for (key, item) in source.keys().range(first..source.keys().len()) {
-            let result = compare(copy.dataset.get(&key).as_ref(), &item, mode, wall_ms);
+        for key in keys {
+            let result = key.outcome(&copy.dataset, wall_ms);
             results.push(result);
 
-            if matches!(result, Restored::Created | Restored::Replaced) {
-                for change in [KeyChange::Delete].into_iter().chain(item.at(wall_ms).iter().flat_map(Item::changes)) {
-                    let effect = Effect::Key(key.clone(), change);
+            if matches!(result, Restored::Created | Restored::Replaced | Restored::Deleted) {
+                let item = key.item.as_ref().and_then(|item| item.at(wall_ms));
+                for effect in Effect::replacing(&key.name, item.as_ref()) {
                     bytes += effect.bytes();
                     record.effects.push(effect);
                 }
@@ -58,9 +86,7 @@ impl<B: Backend> Journal<'_, B> {
         self.pause_writers().await?;
         self.catch_up(copy, &mut |_, _| {}).await?;
 
-        let keys = source.keys().range(first..first + results.len());
-        let is_current =
-            keys.map(|(key, item)| compare(copy.dataset.get(&key).as_ref(), &item, mode, wall_ms)).eq(results.iter().copied());
+        let is_current = keys.iter().zip(&results).all(|(key, result)| key.outcome(&copy.dataset, wall_ms) == *result);
         if is_current && self.append(copy.head, fragments).await?.is_some() { Ok(results) } else { Err(self.interference()) }
     }
 
@@ -115,15 +141,5 @@ impl<B: Backend> Journal<'_, B> {
     fn interference(&self) -> Failure {
         let message = format!("other clients kept writing to serial database {} first; stop them and try again", self.database);
         Failure::new(FailureKind::Overloaded, message)
-    }
-}
-
-fn compare(current: Option<&Item>, restored: &Item, mode: RestoreMode, wall_ms: u64) -> Restored {
-    let Some(restored) = restored.at(wall_ms) else { return Restored::Expired };
-    match current.and_then(|current| current.at(wall_ms)) {
-        None => Restored::Created,
-        Some(current) if current == restored => Restored::Unchanged,
-        Some(_) if mode == RestoreMode::Replace => Restored::Replaced,
-        Some(_) => Restored::Conflict,
     }
 }

@@ -333,7 +333,7 @@ impl<'a, B: RedisBackend> Sequencer<'a, B> {
         });
         self.peeks.on_advance(head);
         self.waiters.observe(self.copy.replay(), &effects);
-        self.observers.on_step(self.copy.replay(), Step::Entry(&effects));
+        self.observers.on_step(self.copy.replay(), Step::Entry(&entry, &effects));
         self.evictor.on_writes(&effects, self.env.runtime());
     }
 

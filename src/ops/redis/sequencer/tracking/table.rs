@@ -122,7 +122,7 @@ impl TrackedKeys {
     pub fn observe(&mut self, step: Step<'_>) {
         mutant!(TrackingMissesOtherPeers, return);
         match step {
-            Step::Entry(effects) => self.observe_writes(effects, None),
+            Step::Entry(_, effects) => self.observe_writes(effects, None),
             Step::Reload => self.observe_reload(),
         }
     }
