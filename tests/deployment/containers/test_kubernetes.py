@@ -70,15 +70,16 @@ def passes(pod: Container, probe: str, container: dict = CONTAINER) -> bool:
 
 
 def back_up(pod: Container) -> None:
-    """Runs the command of the CronJob in a pod, which has its files, but without the credentials of a peer."""
-    *_, cron_job = yaml.safe_load_all((DEPLOY / "kubernetes-backup.yaml").read_text())
-    (job,) = cron_job["spec"]["jobTemplate"]["spec"]["template"]["spec"]["containers"]
+    """Runs the command of the backup in a pod, which has its files, but without the credentials of a peer."""
+    *_, deployment = yaml.safe_load_all((DEPLOY / "kubernetes-backup.yaml").read_text())
+    (job,) = deployment["spec"]["template"]["spec"]["containers"]
     variables = [f"--unset={name}" for name in pod.environment if name.startswith("HENGE_")]
     variables += [f"{name}={pod.relocate(value)}" for name, value in environment("backup", job).items()]
 
     directory = pod.path("/data/backups")
     directory.mkdir()
-    assert "is whole" in succeeded(pod.execute("env", f"--chdir={directory}", *variables, *job["command"]))
+    until_whole = '"$@" & until henge restore --verify . 2>/dev/null; do kill -0 $! || exit; sleep 0.2; done; kill $!; wait $!'
+    assert "is whole" in succeeded(pod.execute("env", f"--chdir={directory}", *variables, "sh", "-c", until_whole, "sh", *job["command"]))
 
 
 def create_secrets(directory: Path) -> None:
