@@ -130,6 +130,11 @@ impl TransactionRequest {
         conditions.find(|condition| matches!(condition, Condition::Mark | Condition::MarkAndHold | Condition::MarkAndRelease))
     }
 
+    /// True if it only reads internal keys, as a copy of a journal does that catches up. A peek stands for a client's command.
+    pub(crate) fn is_internal_read(&self) -> bool {
+        !self.is_peek && self.steps.iter().all(|step| step.write.is_none() && is_internal_key(&step.key))
+    }
+
     /// True if it only evicts keys, none of which depends on another.
     pub(crate) fn is_eviction(&self) -> bool {
         self.steps.iter().all(|step| matches!(step.write, Some(StepWrite::Evict)) && step.conditions.is_empty())

@@ -17,7 +17,9 @@ use crate::limits::{
     CONTEXT_BYTES_MAX, KEY_BYTES_MAX, READ_FALLBACKS_MAX, REQUEST_DEADLINE_MS, REQUEST_DEADLINE_MS_MAX, REQUESTS_IN_FLIGHT_MAX,
     STARTUP_LINKS_MS, TTL_MS_MAX,
 };
-use crate::message::{Change, Failure, FailureKind, Lsn, PlainRead, PlainWrite, Quorum, Request, WriteExpiry, is_chunk_key};
+use crate::message::{
+    Change, Failure, FailureKind, Lsn, PlainRead, PlainWrite, Quorum, Request, WriteExpiry, is_chunk_key, is_internal_key,
+};
 use crate::peer::Now;
 use crate::peer::cluster::Cluster;
 use crate::peer::env::Cx;
@@ -210,6 +212,9 @@ impl Requests {
         let deadline_ms = deadline(cx.now, read.deadline_ms);
         let mut params = read_params(cx, to, read, partition, deadline_ms)?;
         if matches!(params.mode, ReadMode::Snapshot { .. }) {
+            cx.stats.count_backup_read();
+        } else if is_internal_key(&params.key) && !is_chunk_key(&params.key) {
+            // A continuous backup polls the journals and the libraries.
             cx.stats.count_backup_read();
         } else {
             self.recent_reads.on_read(&params.key, |key| self.eviction_policy.covers(key));

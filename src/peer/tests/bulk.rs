@@ -2,7 +2,8 @@
 
 use super::*;
 use crate::message::forwarding::ForwardMessage;
-use crate::message::{Apply, Fetch, FetchMode, Manifest, ObjectId, OperationId};
+use crate::message::journal_key::JournalKey;
+use crate::message::{Apply, DatabaseId, Fetch, FetchMode, Manifest, ObjectId, OperationId, PlainRead};
 
 #[test]
 fn chunks_repair_and_drain_notices_are_bulk_but_no_write_is_because_of_its_size() {
@@ -32,11 +33,13 @@ fn chunks_repair_and_drain_notices_are_bulk_but_no_write_is_because_of_its_size(
 fn a_backup_is_told_of_other_clients_but_does_not_count_as_one() {
     let mut cluster = TestCluster::new(3);
     cluster.put(0, "k", "1", &NONE);
+    let poll = Request::Read(PlainRead::of_value(JournalKey::Head.of(DatabaseId::default())));
     for has_clients in [false, true, false] {
         let mut reports = Vec::new();
         for _ in 0..20 {
             (0..5).filter(|_| has_clients).for_each(|_| drop(cluster.get(0, "k")));
             for _ in 0..5 {
+                cluster.request(0, poll.clone());
                 let reply = cluster.request(0, get_snapshot("k", u32::MAX));
                 reports.push(matches!(reply, Reply::Found(found) if found.reports_clients()));
             }

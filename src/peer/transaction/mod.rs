@@ -81,7 +81,7 @@ impl Transactions {
         lock: Option<LockNeed>,
     ) {
         cx.stats.count_transaction();
-        if transaction.mark().is_some() {
+        if transaction.mark().is_some() || transaction.is_internal_read() {
             cx.stats.count_backup_read();
         }
         // The driver logs the request under this id.
