@@ -13,7 +13,7 @@ pub(super) const POOL_PARTS_MAX: usize = 32;
 pub(crate) enum Class {
     /// Requests of HTTP, S3 and native clients up to [`SMALL_BUFFER_BYTES_MAX`], until they are answered.
     SmallRequests,
-    /// Larger requests.
+    /// Larger requests. Each has several copies on its way to the disks, so their ceiling is low.
     Requests,
     /// The starts of S3 forms, which are read before their sender is known.
     Forms,
@@ -31,7 +31,7 @@ pub(crate) enum Class {
     Pages,
     /// The frontends' reads and scans that are running in the peer.
     Reads,
-    /// The replies of other peers to such reads, whose size was not known at their start.
+    /// The responses whose size was not known at their start: those of other peers to such reads, and pages of changes.
     Forwarded,
     /// The replies to native clients, from the start of a read until they are sent.
     Native,
@@ -55,7 +55,7 @@ impl Class {
     /// The floors and the least pool add up to 3/16 of `--memory`, which is what the keys of a full peer leave.
     pub(super) const TABLE: [(Class, &str, usize, usize); 18] = [
         (Class::SmallRequests, "small_requests", 1, 8),
-        (Class::Requests, "requests", 2, 16),
+        (Class::Requests, "requests", 2, 8),
         (Class::Forms, "forms", 0, 8),
         (Class::SmallResponses, "small_responses", 1, 16),
         (Class::Responses, "responses", 2, 32),
@@ -73,6 +73,11 @@ impl Class {
         (Class::Streams, "streams", 2, 32),
         (Class::Internal, "internal", 0, 32),
     ];
+
+    /// False if its overdrafts never wait for those of other classes.
+    pub(super) fn is_paced(self) -> bool {
+        self != Class::Reports
+    }
 
     /// The class for a request or response of this size, given that for a large one.
     pub(crate) fn for_size(self, bytes: usize) -> Class {

@@ -286,7 +286,7 @@ impl Ledger {
                 }
 
                 let released = self.released.notified();
-                if !self.has_room(class, bytes) && self.may_overdraw(class, bytes, 0) {
+                if !self.has_room(class, bytes) && self.may_overdraw(class, bytes, 0) && class.is_paced() {
                     self.pace_overdraft().await;
                 }
                 if self.has_room(class, bytes) || self.may_overdraw(class, bytes, 0) {
@@ -303,8 +303,8 @@ impl Ledger {
 
     /// True if a caller that has `own` bytes of the class may take more without overtaking anybody.
     fn admits(&self, class: Class, bytes: usize, own: usize) -> bool {
-        !self.is_awaited(class)
-            && (self.has_room(class, bytes) || (self.may_overdraw(class, bytes, own) && !self.is_overdrawn(own)))
+        let may_begin = || !class.is_paced() || !self.is_overdrawn(own);
+        !self.is_awaited(class) && (self.has_room(class, bytes) || (self.may_overdraw(class, bytes, own) && may_begin()))
     }
 
     fn is_awaited(&self, class: Class) -> bool {

@@ -55,7 +55,7 @@ async fn without_headroom_large_buffers_wait_for_the_others_and_small_ones_do_no
     let ledger = Ledger::new(128 * MIB);
     ledger.fit_pool(0, Headroom::Exhausted);
     let stalled = [Class::Responses, Class::Native].map(|class| ledger.try_take(class, 3 * MIB).unwrap());
-    assert!(ledger.try_take(Class::SmallResponses, 100_000).is_some());
+    assert!(ledger.try_take(Class::SmallResponses, 100_000).is_some() && ledger.try_take(Class::Reports, MIB).is_some());
 
     let mut waiting = Box::pin(ledger.take(Class::Requests, MIB));
     tokio::select! {
