@@ -88,6 +88,14 @@ pub struct ChangesPage {
     pub time_ms: u64,
 }
 
+impl ChangesPage {
+    #[cfg(feature = "server")]
+    pub(crate) fn approximate_bytes(&self) -> usize {
+        let events = self.events.iter().map(|(key, found)| key.len() + found.as_ref().map_or(0, Found::approximate_bytes));
+        self.cursor.len() + events.sum::<usize>()
+    }
+}
+
 /// A message of the feed between a coordinator and an owner.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub enum FeedMessage {

@@ -5,11 +5,10 @@ use super::access::{Principal, serve_access_request};
 use super::backlog::Backlog;
 use super::browser::Browser;
 use super::connection::Connection;
-use super::driver::{Driver, NATIVE, SharedDriver};
+use super::driver::{Driver, NATIVE, SharedDriver, wait_for_reply};
 use super::frontends::{yield_to_eviction, yield_to_links};
 use super::handshake::{Established, write_refused};
 use super::imports::check_import;
-use super::ledger::Class;
 use super::reader::FrameReader;
 use super::requester::{on_behalf_of, watch_connection};
 use super::streams::{Transfer, serve_stream};
@@ -144,7 +143,7 @@ async fn serve_requests(driver: &SharedDriver, reader: &mut FrameReader, connect
                 }
                 let ledger = driver.borrow().ledger.clone();
                 let taken = match reply {
-                    Some((class, bytes)) => ledger.take(class, bytes).await.map(Some),
+                    Some(bytes) => wait_for_reply(&ledger, bytes).await.map(Some),
                     None => Ok(None),
                 };
                 if has_left(client.watch) {
@@ -175,7 +174,12 @@ async fn serve_requests(driver: &SharedDriver, reader: &mut FrameReader, connect
             NextAction::Browse(id, request) => {
                 let peer = driver.borrow().frontends.client(NATIVE).acting_as(client.principal.clone());
                 driver.borrow_mut().begin_request(client.id);
-                let result = Box::pin(browser.answer(&peer, *request)).await;
+                let ledger = driver.borrow().ledger.clone();
+                let result = Box::pin(async {
+                    let _charge = wait_for_reply(&ledger, limits::SMALL_BUFFER_BYTES_MAX).await?;
+                    browser.answer(&peer, *request).await
+                })
+                .await;
 
                 driver.borrow_mut().end_request(client.id, |out| match result {
                     Ok(reply) => encode_browse_reply(id, &reply, out),
@@ -224,7 +228,7 @@ enum NextAction {
     /// Pause because the peer is overloaded. Rejecting immediately would only add load through retries.
     Backoff,
     /// Submit the call with this ID once the links have room for a write, and the ledger for the bytes of its reply.
-    WaitForRoom { id: u64, call: Box<Call>, reply: Option<(Class, usize)> },
+    WaitForRoom { id: u64, call: Box<Call>, reply: Option<usize> },
     /// Hand the connection to the stream with this request ID.
     Stream(Box<LocalClient>, u64, Transfer),
     /// Answer the request with this ID, which may wait for other members.

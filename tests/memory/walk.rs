@@ -219,7 +219,9 @@ async fn a_peer_that_is_full_of_keys_stays_within_the_memory_beside_clients_that
     let s3 = S3::clients(&cluster).await.swap_remove(0);
     fill(&mut cluster, &s3).await;
     let mut heavy = heavy_loads(&cluster, &s3).await;
-    heavy.retain(|load| is_long() || ["GET {shop}", "GET /kv/a:k", "large gets", "medium gets"].iter().any(|name| load.name.contains(name)));
+    heavy.retain(|load| {
+        is_long() || ["GET {shop}", "GET /kv/a:k", "large gets", "medium gets"].iter().any(|name| load.name.contains(name))
+    });
 
     let client = cluster.client().await;
     for batch in 0.. {

@@ -45,6 +45,7 @@ impl Driver {
 
         if now_ms >= self.sampled_ms + SAMPLE_INTERVAL_MS {
             self.sampled_ms = now_ms;
+            self.orphans.sweep(now_ms);
             if let Some(usage) = self.frontends.serial_usage() {
                 usage.expect_reports(self.linked_serial_members().count());
             }

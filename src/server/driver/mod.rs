@@ -46,7 +46,8 @@ use crate::vclock::Generation;
 use crate::wire::BatchRecord;
 use addresses::RedisDirectory;
 use forwarded_reads::ForwardedReads;
-use reservations::Reservations;
+pub(super) use reservations::wait_for_reply;
+use reservations::{Orphans, Reservations};
 use send_queues::Pace;
 use slotmap::{DefaultKey, Key, SlotMap};
 use std::cell::RefCell;
@@ -99,6 +100,7 @@ pub(super) struct Driver {
     next_link: u64,
     /// False if no link has a large read.
     has_forwarded_reads: bool,
+    orphans: Orphans,
     held_replies: DurabilityQueue<(Origin, Response)>,
     held_messages: DurabilityQueue<(Recipients, PeerMessage)>,
     /// Connections with queued data for the flusher.
@@ -226,6 +228,7 @@ impl Driver {
             links: BTreeMap::new(),
             next_link: 0,
             has_forwarded_reads: false,
+            orphans: Orphans::default(),
             held_replies: DurabilityQueue::default(),
             held_messages: DurabilityQueue::default(),
             unflushed: Vec::new(),
@@ -341,6 +344,7 @@ impl Driver {
     pub(super) fn remove_client(&mut self, client: u64) {
         if let Some(state) = self.clients.remove(slot_key(client)).filter(|state| state.in_flight > 0) {
             self.abandon_requests(client, &state);
+            self.orphans.adopt(client, state.reservations, self.clock.now().monotonic_ms);
         }
     }
 

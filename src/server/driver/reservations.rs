@@ -2,14 +2,16 @@
 //! would have started by the time that the first reply shows their size.
 
 use super::{Driver, Phase, slot_key};
-use crate::limits::{
-    self, FREE_BUFFER_BYTES_MAX, REPLY_BYTES_PER_COST, REQUEST_COPIES, SMALL_BUFFER_BYTES_MAX, scan_working_bytes,
-};
+use crate::limits::{self, FREE_BUFFER_BYTES_MAX, REPLY_BYTES_PER_COST, REQUEST_COPIES, scan_working_bytes};
 use crate::message::changes::ChangesReply;
 use crate::message::{Found, Reply, Request};
-use crate::peer::{Call, Response};
-use crate::server::{Charge, Class};
-use std::collections::VecDeque;
+use crate::peer::{Call, Origin, Response};
+use crate::server::{Charge, Class, Ledger, NoRoom};
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+
+/// The charges of a client that has left end after this long, in case some call gets no response.
+const ORPHAN_MS_MAX: u64 = 60_000;
 
 /// The charges of one connection's running calls.
 #[derive(Default)]
@@ -17,6 +19,26 @@ pub(super) struct Reservations {
     /// By request id. Calls mostly end in order.
     charges: VecDeque<(u64, Charge)>,
     bytes: usize,
+}
+
+/// The charges of clients that have left, whose calls still run and hold memory. Each has its end (monotonic milliseconds).
+#[derive(Default)]
+pub(super) struct Orphans(BTreeMap<u64, (Reservations, u64)>);
+
+impl Orphans {
+    pub(super) fn adopt(&mut self, client: u64, reservations: Reservations, now_ms: u64) {
+        self.0.insert(client, (reservations, now_ms + ORPHAN_MS_MAX));
+    }
+
+    pub(super) fn release(&mut self, call: Origin) {
+        if let Some((reservations, _)) = self.0.get_mut(&call.client) {
+            reservations.release(call.request);
+        }
+    }
+
+    pub(super) fn sweep(&mut self, now_ms: u64) {
+        self.0.retain(|_, (reservations, end_ms)| !reservations.charges.is_empty() && now_ms < *end_ms);
+    }
 }
 
 impl Reservations {
@@ -42,19 +64,16 @@ impl Driver {
         }
     }
 
-    /// Takes the memory of a call's reply. The error is what the call must wait for.
+    /// Takes the memory of a call's reply. The error is the size for [`wait_for_reply`].
     #[inline]
-    pub(in crate::server) fn reserve_reply(&mut self, client: u64, id: u64, call: &Call) -> Result<(), (Class, usize)> {
-        let (class, bytes) = match call {
+    pub(in crate::server) fn reserve_reply(&mut self, client: u64, id: u64, call: &Call) -> Result<(), usize> {
+        let bytes = match call {
             _ if self.phase != Phase::Serving => return Ok(()),
-            Call::Request(Request::Scan { list, .. }) => (Class::Native, scan_working_bytes(list.limit as usize)),
-            _ if let Some(cost) = self.peer.read_cost(call) => {
-                let bytes = REPLY_BYTES_PER_COST * cost;
-                (Class::Native.for_size(bytes), bytes)
-            }
+            Call::Request(Request::Scan { list, .. }) => scan_working_bytes(list.limit as usize),
+            _ if let Some(cost) = self.peer.read_cost(call) => REPLY_BYTES_PER_COST * cost,
             _ => return Ok(()),
         };
-        let charge = self.ledger.try_take(class, bytes).ok_or((class, bytes))?;
+        let charge = self.ledger.try_take(class_of_reply(&self.ledger, bytes), bytes).ok_or(bytes)?;
         self.keep_charge(client, id, charge);
         Ok(())
     }
@@ -90,12 +109,28 @@ impl Driver {
             Response::Transaction(Ok(outcome)) if outcome.fencing_token == 0 => {
                 outcome.results.iter().flat_map(|result| &result.previous).map(Found::approximate_bytes).sum()
             }
-            Response::Changes(result) if let Ok(ChangesReply::Page(page)) = &**result => {
-                let events = page.events.iter().map(|(key, found)| key.len() + found.as_ref().map_or(0, Found::approximate_bytes));
-                page.cursor.len() + events.sum::<usize>()
-            }
+            Response::Changes(result) if let Ok(ChangesReply::Page(page)) = &**result => page.approximate_bytes(),
             _ => return true,
         };
-        unsent_bytes + bytes <= SMALL_BUFFER_BYTES_MAX || self.ledger.has_room(Class::Native, 0)
+        let bytes = unsent_bytes + bytes;
+        bytes <= FREE_BUFFER_BYTES_MAX
+            || self.ledger.has_room(Class::Native, 0)
+            || class_of_reply(&self.ledger, bytes) != Class::Native
     }
+}
+
+/// Takes the memory of a native client's reply.
+pub(in crate::server) async fn wait_for_reply(ledger: &Arc<Ledger>, bytes: usize) -> Result<Charge, NoRoom> {
+    let charge = ledger.take(class_of_reply(ledger, bytes), bytes).await?;
+    if charge.class() == Class::Native || class_of_reply(ledger, bytes) != Class::Native {
+        return Ok(charge);
+    }
+    drop(charge);
+    ledger.take(Class::Native, bytes).await
+}
+
+/// Small replies need not wait behind large ones. They join those in the clients' queues, so that ends at half as much again.
+#[inline]
+fn class_of_reply(ledger: &Ledger, bytes: usize) -> Class {
+    if ledger.held(Class::Native) <= ledger.limit(Class::Native) / 2 * 3 { Class::Native.for_size(bytes) } else { Class::Native }
 }

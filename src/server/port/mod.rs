@@ -207,7 +207,8 @@ impl Port {
     #[inline]
     pub(super) fn submit(&self, LaneId(lane): LaneId, frontend: &'static str, work: Work) -> Ticket<&Port> {
         let requester = if work.is_write() || work.is_for_changes() { current_requester() } else { None };
-        let copy = if self.forwards_reads.load(Ordering::Relaxed) { UnsizedRead::of(frontend, &work) } else { None };
+        let is_unsized = self.forwards_reads.load(Ordering::Relaxed) || work.is_for_changes();
+        let copy = if is_unsized { UnsizedRead::of(frontend, &work) } else { None };
 
         let mut state = self.lock();
         let progress = if state.is_closed || state.is_fenced {
@@ -323,8 +324,9 @@ impl Port {
     /// Takes the memory of the responses whose size was not known at their start, and drops those for which there is no room.
     #[inline]
     pub(super) fn charge_unsized(&self, completions: &mut [(u64, Completion)], ledger: &Arc<Ledger>) {
-        if self.forwards_reads.load(Ordering::Relaxed) {
-            for (id, completion) in completions.iter_mut().filter(|(_, completion)| completion.takes_memory()) {
+        let forwards_reads = self.forwards_reads.load(Ordering::Relaxed);
+        for (id, completion) in completions {
+            if (forwards_reads || completion.is_of_changes()) && completion.takes_memory() {
                 self.lock().charge_unsized(*id, completion, ledger);
             }
         }

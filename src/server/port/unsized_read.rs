@@ -1,9 +1,10 @@
-//! Reads of keys that this peer may not own. Their size shows only in their response, so the port keeps a copy of each call. If the
-//! ledger has no room for a large response when it arrives, or its caller has none later, the port drops it, and treats the call as
-//! if the driver had handed it back.
+//! Reads of keys that this peer may not own, and pages of changes. Their size shows only in their response, so the port keeps a copy
+//! of each call. If the ledger has no room for a large response when it arrives, or its caller has none later, the port drops it, and
+//! treats the call as if the driver had handed it back.
 
 use super::{Admitted, Completion, ReadGate, SlotProgress, State, Work};
-use crate::limits::REPLY_BYTES_PER_COST;
+use crate::limits::{FREE_BUFFER_BYTES_MAX, REPLY_BYTES_PER_COST};
+use crate::message::changes::{ChangesReply, ChangesRequest};
 use crate::message::values::BriefReply;
 use crate::message::{Found, Request};
 use crate::peer::{Call, Response};
@@ -36,6 +37,8 @@ impl UnsizedRead {
             Call::Reads(keys) => Call::Reads(keys.clone()),
             Call::Request(request @ Request::Read(_)) => Call::Request(request.clone()),
             Call::Transaction(transaction) if transaction.is_read_only() => Call::Transaction(transaction.clone()),
+            // Reserved memory must not be held through a wait for a change.
+            Call::Changes(request) => Call::Changes(Box::new(ChangesRequest { wait_ms: 0, ..(**request).clone() })),
             _ => return None,
         };
         Some(Box::new(UnsizedRead { frontend, call }))
@@ -87,6 +90,11 @@ impl DroppedValues {
 }
 
 impl Completion {
+    #[inline]
+    pub(super) fn is_of_changes(&self) -> bool {
+        matches!(self, Completion::Response(response) if matches!(**response, Response::Changes(_)))
+    }
+
     /// True for a charge, and for a response that is large enough to need one.
     #[inline]
     pub(super) fn takes_memory(&self) -> bool {
@@ -148,6 +156,9 @@ fn cost_of_response(response: &Response) -> Option<u32> {
             let values = outcome.results.iter().flat_map(|result| &result.previous);
             values.filter_map(Found::reserved_cost).reduce(u32::saturating_add)
         }
+        Response::Changes(result) if let Ok(ChangesReply::Page(page)) = &**result => Some(page.approximate_bytes())
+            .filter(|bytes| *bytes > FREE_BUFFER_BYTES_MAX)
+            .map(|bytes| (bytes / REPLY_BYTES_PER_COST) as u32),
         _ => None,
     }
 }
