@@ -177,7 +177,7 @@ impl Driver {
             return self.frontends.completions.push(recipient, to.request, response);
         }
         // The flush of the response resumes the connection's reader.
-        let Some(state) = self.clients.get_mut(slot_key(to.client)) else { return self.orphans.release(to) };
+        let Some(state) = self.clients.get_mut(slot_key(to.client)) else { return };
         let unsent_bytes = state.connection.queued_bytes();
         if !state.reservations.release(to.request) && !self.has_room_for(unsent_bytes, response) {
             *response = match response {

@@ -72,8 +72,9 @@ impl Driver {
 
     #[inline]
     pub(super) fn end_and_deliver(&mut self, to: Origin, response: &mut Response) {
-        if let Some(from) = self.request_metrics.end(to, response) {
-            self.deliver(from, response);
+        match self.request_metrics.end(to, response) {
+            Some(from) => self.deliver(from, response),
+            None => self.orphans.release(to.request),
         }
     }
 

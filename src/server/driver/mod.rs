@@ -343,8 +343,9 @@ impl Driver {
     /// Deregisters a client connection. Later responses to it are dropped.
     pub(super) fn remove_client(&mut self, client: u64) {
         if let Some(state) = self.clients.remove(slot_key(client)).filter(|state| state.in_flight > 0) {
+            let calls = self.request_metrics.calls_of(client);
             self.abandon_requests(client, &state);
-            self.orphans.adopt(client, state.reservations, self.clock.now().monotonic_ms);
+            self.orphans.adopt(state.reservations, &calls, self.clock.now().monotonic_ms);
         }
     }
 

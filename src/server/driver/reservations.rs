@@ -5,7 +5,7 @@ use super::{Driver, Phase, slot_key};
 use crate::limits::{self, FREE_BUFFER_BYTES_MAX, REPLY_BYTES_PER_COST, REQUEST_COPIES, scan_working_bytes};
 use crate::message::changes::ChangesReply;
 use crate::message::{Found, Reply, Request};
-use crate::peer::{Call, Origin, Response};
+use crate::peer::{Call, Response};
 use crate::server::{Charge, Class, Ledger, NoRoom};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -21,23 +21,26 @@ pub(super) struct Reservations {
     bytes: usize,
 }
 
-/// The charges of clients that have left, whose calls still run and hold memory. Each has its end (monotonic milliseconds).
+/// The charges of calls whose clients have left, since those still run. Each has its end (monotonic milliseconds).
 #[derive(Default)]
-pub(super) struct Orphans(BTreeMap<u64, (Reservations, u64)>);
+pub(super) struct Orphans(BTreeMap<u64, (Vec<Charge>, u64)>);
 
 impl Orphans {
-    pub(super) fn adopt(&mut self, client: u64, reservations: Reservations, now_ms: u64) {
-        self.0.insert(client, (reservations, now_ms + ORPHAN_MS_MAX));
-    }
-
-    pub(super) fn release(&mut self, call: Origin) {
-        if let Some((reservations, _)) = self.0.get_mut(&call.client) {
-            reservations.release(call.request);
+    /// `calls` maps the client's id of each running call to the peer's.
+    pub(super) fn adopt(&mut self, reservations: Reservations, calls: &BTreeMap<u64, u64>, now_ms: u64) {
+        for (id, charge) in reservations.charges {
+            if let Some(call) = calls.get(&id) {
+                self.0.entry(*call).or_insert((Vec::new(), now_ms + ORPHAN_MS_MAX)).0.push(charge);
+            }
         }
     }
 
+    pub(super) fn release(&mut self, call: u64) {
+        self.0.remove(&call);
+    }
+
     pub(super) fn sweep(&mut self, now_ms: u64) {
-        self.0.retain(|_, (reservations, end_ms)| !reservations.charges.is_empty() && now_ms < *end_ms);
+        self.0.retain(|_, (_, end_ms)| now_ms < *end_ms);
     }
 }
 

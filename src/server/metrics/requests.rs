@@ -19,6 +19,7 @@ use bytes::Bytes;
 use prometheus_client::encoding::{EncodeLabelSet, MetricEncoder};
 use prometheus_client::metrics::histogram::Histogram;
 use slotmap::{DefaultKey, Key, KeyData, SlotMap};
+use std::collections::BTreeMap;
 use std::num::NonZeroU64;
 use std::time::{Duration, Instant};
 use std::{fmt, ptr};
@@ -399,6 +400,12 @@ impl RequestMetrics {
             self.series.push(Series::new(labels));
             self.series.len() - 1
         })
+    }
+
+    /// The ID that each in-flight request of a client has in the peer, by the client's own ID for it.
+    pub(in crate::server) fn calls_of(&self, client: u64) -> BTreeMap<u64, u64> {
+        let of_client = self.in_flight.iter().filter(|(_, tracked)| tracked.from.client == client);
+        of_client.map(|(key, tracked)| (tracked.from.request, key.data().as_ffi())).collect()
     }
 
     /// Drops the in-flight requests of a disconnected client, and returns those on keys.
