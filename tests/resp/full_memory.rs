@@ -35,12 +35,13 @@ pub(super) async fn write_long_keys(sharded: &mut Redis, numbers: Range<usize>) 
 
 #[tokio::test]
 async fn the_first_push_beside_a_nearly_full_sharded_port_stops_neither() {
-    let mut cluster = start("full-both", &["--memory", "128MiB", "--sync", "never"]).await;
+    // At the least memory, the pages of the program can make the resident size reach its limit before the accounts do.
+    let mut cluster = start("full-both", &["--memory", "160MiB", "--sync", "never"]).await;
     let mut sharded = Redis::connect(cluster.peers[0].resp()).await;
     let mut serial = connect(&cluster).await;
 
     // A limit of 3 MiB means that less is free than the 8 MiB that the peer would set aside for its serial databases.
-    let mut keys = 16_000;
+    let mut keys = 22_000;
     write_long_keys(&mut sharded, 0..keys).await;
     while info_number(&mut serial, "maxmemory").await > 3 << 20 {
         write_long_keys(&mut sharded, keys..keys + 100).await;

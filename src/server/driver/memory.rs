@@ -15,9 +15,11 @@ const COLLECT_INTERVAL_MS: u64 = 200;
 /// The allocator takes about this long to return freed memory. A record cache that was fitted more often would shrink to nothing.
 const CACHE_FIT_INTERVAL_MS: u64 = 1_000;
 /// With less headroom than 1/n of `--memory`, or than these bytes, each sample first reclaims all free pages, and fits the cache.
-/// With half of that, the headroom counts as exhausted.
 const URGENT_SHARE: usize = 32;
-const URGENT_BYTES_MIN: usize = 24 << 20;
+const URGENT_BYTES_MIN: usize = 32 << 20;
+/// Likewise, the headroom counts as exhausted.
+const EXHAUSTED_SHARE: usize = 64;
+const EXHAUSTED_BYTES_MIN: usize = 12 << 20;
 /// Approximate upper bound on the memory of an idle client connection.
 const CONNECTION_BYTES: usize = 24 << 10;
 
@@ -61,10 +63,10 @@ impl Driver {
     }
 
     fn headroom(&self) -> Headroom {
-        let urgent_bytes = (self.ledger.memory_bytes() / URGENT_SHARE).max(URGENT_BYTES_MIN);
+        let margin = |share: usize, bytes_min: usize| (self.ledger.memory_bytes() / share).max(bytes_min);
         match self.resident.as_ref().map(|gauge| gauge.headroom()) {
-            Some(bytes) if bytes < urgent_bytes / 2 => Headroom::Exhausted,
-            Some(bytes) if bytes < urgent_bytes => Headroom::Low,
+            Some(bytes) if bytes < margin(EXHAUSTED_SHARE, EXHAUSTED_BYTES_MIN) => Headroom::Exhausted,
+            Some(bytes) if bytes < margin(URGENT_SHARE, URGENT_BYTES_MIN) => Headroom::Low,
             _ => Headroom::Ample,
         }
     }

@@ -61,6 +61,8 @@ pub(crate) struct Ledger {
     /// True unless the headroom is ample, and true if it is exhausted.
     is_near_limit: AtomicBool,
     is_exhausted: AtomicBool,
+    /// The charges that have outlasted an [`EXHAUSTED_INTERVAL`]. Their holders are waiting too, so nobody waits for them again.
+    excused: AtomicUsize,
     /// Its holder is the next to begin an overdraft.
     overdraft_turn: Mutex<()>,
     /// What all classes hold above their floors. Threads that race can make it negative for a moment.
@@ -119,6 +121,7 @@ impl Ledger {
             usual_pool: AtomicUsize::new(POOL_PARTS_MAX * part),
             is_near_limit: AtomicBool::new(false),
             is_exhausted: AtomicBool::new(false),
+            excused: AtomicUsize::new(0),
             overdraft_turn: Mutex::new(()),
             drawn: AtomicIsize::new(0),
             waiting: AtomicUsize::new(0),
@@ -208,6 +211,10 @@ impl Ledger {
             }
         }
 
+        if self.excused.load(Relaxed) > 0 {
+            self.excused.fetch_min(self.held_for_clients(), Relaxed);
+        }
+
         let pool = match headroom {
             Headroom::Ample => usual,
             Headroom::Low => POOL_PARTS_MIN * part,
@@ -243,6 +250,13 @@ impl Ledger {
             }
             let _ = timeout(OVERDRAFT_INTERVAL, released).await;
         }
+        if began.elapsed() >= EXHAUSTED_INTERVAL {
+            self.excuse_charges();
+        }
+    }
+
+    fn excuse_charges(&self) {
+        self.excused.store(self.held_for_clients(), Relaxed);
     }
 
     /// Completes when somebody has waited for memory for a while.
@@ -322,9 +336,13 @@ impl Ledger {
     fn is_overdrawn(&self, own: usize) -> bool {
         if self.is_exhausted.load(Relaxed) {
             // Keys alone may exhaust the headroom, and one request may need two classes.
-            return self.total().saturating_sub(self.held(Class::Internal) + own) > ORDINARY_BYTES_MAX;
+            return self.held_for_clients().saturating_sub(self.excused.load(Relaxed) + own) > ORDINARY_BYTES_MAX;
         }
         self.is_near_limit.load(Relaxed) && self.drawn().saturating_sub(own) > self.pool.load(Relaxed)
+    }
+
+    fn held_for_clients(&self) -> usize {
+        self.total().saturating_sub(self.held(Class::Internal))
     }
 
     /// The part of a class's floor that it may fill now.

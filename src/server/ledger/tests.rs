@@ -67,6 +67,21 @@ async fn without_headroom_large_buffers_wait_for_the_others_and_small_ones_do_no
 }
 
 #[test]
+fn an_excused_charge_delays_no_overdraft_and_excuses_no_later_one() {
+    let ledger = Ledger::new(128 * MIB);
+    ledger.fit_pool(0, Headroom::Exhausted);
+    let staying = ledger.charge(Class::Redis, 5 * MIB);
+    assert!(ledger.try_take(Class::Requests, MIB).is_none());
+    ledger.excuse_charges();
+    assert!(ledger.try_take(Class::Requests, MIB).is_some());
+
+    drop(staying);
+    ledger.fit_pool(0, Headroom::Exhausted);
+    let _next = ledger.charge(Class::Redis, 5 * MIB);
+    assert!(ledger.try_take(Class::Requests, MIB).is_none());
+}
+
+#[test]
 fn any_order_of_small_charges_stays_within_the_floors_and_the_pool() {
     let ledger = Ledger::new(128 * MIB);
     let mut random = ChaCha8Rng::seed_from_u64(1);
