@@ -1,7 +1,7 @@
 //! `henge backup` and `henge restore`, between real clusters of different shapes.
 
 mod contents;
-mod continuous;
+pub(crate) mod continuous;
 mod mirror;
 mod offline;
 mod online;

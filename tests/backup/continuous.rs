@@ -36,7 +36,7 @@ pub(super) async fn caught_up(cluster: &Cluster, name: &str) {
 }
 
 /// Starts a follower, and waits until it has listed all keys.
-pub(super) async fn follow(cluster: &Cluster, line: &str) -> Process {
+pub(crate) async fn follow(cluster: &Cluster, line: &str) -> Process {
     let process = spawn(cluster, line);
     let earlier = process.stdout().len();
     until("the follower has listed all keys", async || process.stdout()[earlier..].contains("caught up").then_some(())).await;
@@ -179,6 +179,16 @@ async fn a_backup_of_a_prefix_has_the_times_of_its_serial_keys_and_no_others() {
     sh(&cluster, &format!("henge restore dir --undo {from} {to}"), 0).await;
     assert_eq!([redis.call("EXISTS a:before a:after secret").await, redis.call("EXISTS a:within").await], [":3", ":0"]);
     sh(&cluster, "henge history secret --serial --from dir", 1).await;
+
+    // A key can be larger than a record of the log.
+    let push = "for n = 1, 8 do redis.call('RPUSH', 'a:long', string.rep('x', 1000000)) end";
+    for _ in 0..9 {
+        redis.call_args(&["EVAL", push, "0"]).await;
+    }
+    caught_up(&cluster, "backup").await;
+    assert_eq!(redis.call("RPUSH a:long x").await, ":73");
+    caught_up(&cluster, "backup").await;
+    assert_contains(&sh(&cluster, "henge history a:long --serial --from dir", 0).await.stdout, &["(list of 73)"]);
 }
 
 #[tokio::test]

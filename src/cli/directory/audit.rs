@@ -28,12 +28,13 @@ impl Directory {
 
     /// Reads the objects that the logs from a base on name, and renames the files of those that are damaged, so that the next listing
     /// downloads them again. Returns the damage.
-    pub fn set_damaged_objects_aside(&self, base: u64) -> Result<Vec<DirectoryError>, DirectoryError> {
+    pub fn set_damaged_objects_aside(&self, base: u64) -> Result<Vec<String>, DirectoryError> {
         let mut damage = Vec::new();
         self.visit_objects(base, |object| {
-            if let Err(DirectoryError::Object(path)) = self.check_object(&object) {
-                fs::rename(&path, path.with_extension("damaged")).map_err(|error| DirectoryError::of_file(path.clone(), error))?;
-                damage.push(DirectoryError::Object(path));
+            // One that is missing may have been replaced before its download.
+            if let Err(error @ (DirectoryError::Object(path) | DirectoryError::File(path, _))) = &self.check_object(&object) {
+                fs::rename(path, path.with_extension("damaged")).map_err(|error| DirectoryError::of_file(path.clone(), error))?;
+                damage.push(error.to_string());
             }
             Ok(())
         })?;

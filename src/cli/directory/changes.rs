@@ -16,6 +16,7 @@ use std::ops::Range;
 const WRITE_MS_MAX: u64 = 5_000;
 
 /// One change. Its time is within `times_ms`, which has one millisecond if it is exact.
+#[allow(clippy::large_enum_variant, reason = "most are changes of keys")]
 pub(in crate::cli) enum Change {
     /// A key of the store has other contents, or with `None` is gone.
     Key { key: Bytes, state: Option<(Place, KeySnapshot)>, times_ms: Range<u64> },

@@ -102,7 +102,7 @@ impl Directory {
             {
                 has_moments = true;
                 let nearest_ms = if checkpoint.time_ms <= time_ms { &mut earlier_ms } else { &mut later_ms };
-                *nearest_ms = Some(checkpoint.time_ms).filter(|_| checkpoint.is_current()).max(*nearest_ms);
+                *nearest_ms = checkpoint.is_current().then_some(checkpoint.time_ms).max(*nearest_ms);
             }
         }
 

@@ -59,10 +59,11 @@ struct Tail {
 impl Recorder {
     /// Begins a log at a time, after those of earlier recorders. Also returns the damage that has made it begin a new base.
     ///
-    /// Requires: the caller has locked the directory, whose logs have this scope.
+    /// Requires: the caller has locked the directory, most of whose logs have this scope.
     pub fn open(path: &Path, scope: &Scope, time_ms: u64, base_interval_ms: u64) -> io::Result<(Recorder, Option<DirectoryError>)> {
         DirBuilder::new().recursive(true).mode(0o700).create(path.join(OBJECTS))?;
-        let found = finish_last_log(path)?.and_then(|tail| tail.map(|tail| Ok((Base::of(path, &tail.start)?, tail))).transpose());
+        let found =
+            finish_last_log(path, scope)?.and_then(|tail| tail.map(|tail| Ok((Base::of(path, &tail.start)?, tail))).transpose());
 
         let number = log_numbers(path)?.last().map_or(1, |last| last + 1);
         let mut start =
@@ -219,10 +220,11 @@ fn begin_log(directory: &Path, start: &LogStart, progress: &Progress) -> io::Res
 }
 
 /// Removes what follows the last checkpoint, and finishes its log. A damaged log is left as it is, and gives the inner error.
-fn finish_last_log(directory: &Path) -> io::Result<Result<Option<Tail>, DirectoryError>> {
+fn finish_last_log(directory: &Path, scope: &Scope) -> io::Result<Result<Option<Tail>, DirectoryError>> {
     for number in log_numbers(directory)?.into_iter().rev() {
         let path = log_path(directory, number);
         let (mut tail, unfinished_at) = match read_tail(directory, number) {
+            Ok(Some((tail, _))) if tail.start.scope != *scope => return Ok(Err(DirectoryError::Foreign(path))),
             Ok(Some(found)) => found,
             Err(error) if !error.is_torn_end() => return Ok(Err(error)),
             Ok(None) | Err(_) => {

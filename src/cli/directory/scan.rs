@@ -110,11 +110,10 @@ impl SerialPart {
         self.databases.get(&database).map(|replay| filter.extract(replay.dataset.clone())).unwrap_or_default()
     }
 
-    /// True if a selected key differs.
+    /// True if a selected key or library differs.
     pub(super) fn differs_from(&self, other: &SerialPart, filter: &KeyFilter) -> bool {
-        filter
-            .databases()
-            .any(|database| self.selected_keys(database, filter).keys() != other.selected_keys(database, filter).keys())
+        let differs = |database| self.selected_keys(database, filter).keys() != other.selected_keys(database, filter).keys();
+        filter.databases().any(differs) || (*filter == KeyFilter::AllDatabases && self.libraries != other.libraries)
     }
 
     /// Ignores the records of other parts, and those of a database whose snapshot is yet to come. The error is the reason why the

@@ -10,7 +10,7 @@ mod serial;
 
 pub(super) use connection::{Connection, has_copies, partition_count};
 pub(super) use report::{forget, lags_at};
-pub(super) use serial::{Changed, SerialCopies};
+pub(super) use serial::{CHANGES_BYTES_MAX, Changed, SerialCopies};
 
 use super::Exit;
 use super::backup::summary;
@@ -289,7 +289,7 @@ impl Follower {
     }
 
     fn announce(&self, event: &str) -> Result<(), Exit> {
-        let as_of_ms = Some(self.as_of_ms.get()).filter(|_| !self.is_new());
+        let as_of_ms = (!self.is_new()).then_some(self.as_of_ms.get());
         let keys = super::layout::plural(self.keys.get(), "key");
         let line = match as_of_ms {
             _ if self.json => json!({ "event": event, "as_of_ms": as_of_ms, "keys": self.keys.get() }).to_string(),

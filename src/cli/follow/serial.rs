@@ -12,8 +12,8 @@ use crate::serial::{Effect, RecordReader, Replay, begins_record, ends_record};
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Beyond this, the changes of a database are dropped, and all of it counts as changed (bytes).
-const CHANGES_BYTES_MAX: usize = 32 << 20;
+/// Beyond this, the changes of a database are dropped, and all of it counts as changed (bytes). They thus fit a log's record.
+pub(in crate::cli) const CHANGES_BYTES_MAX: usize = 32 << 20;
 
 #[derive(Default)]
 pub(in crate::cli) struct SerialCopies {

@@ -11,6 +11,7 @@ use crate::cli::serial::{SerialSource, SerialTarget};
 use crate::message::bucket_key::bucket_of_prefix;
 use crate::message::{DatabaseId, Quorum, RestoreMode, Restored, key_name};
 use crate::ops::journal::{KeyRestore, Replaceable};
+use crate::ops::snapshot;
 use crate::serial::Dataset;
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
@@ -23,6 +24,8 @@ pub(super) struct MirroredSerial<'a> {
     mirror: &'a Mirror,
     copies: SerialCopies,
     targets: BTreeMap<DatabaseId, SerialTarget>,
+    /// The position in the source's journal that each database of the target has.
+    positions: BTreeMap<DatabaseId, u64>,
     /// As they were last written. `None` before that.
     libraries: Option<Vec<Bytes>>,
     bucket: Option<Bytes>,
@@ -35,6 +38,7 @@ impl<'a> MirroredSerial<'a> {
             mirror,
             copies: SerialCopies::default(),
             targets: BTreeMap::new(),
+            positions: BTreeMap::new(),
             libraries: None,
             bucket: None,
             paused_until: Instant::now(),
@@ -53,14 +57,14 @@ impl<'a> MirroredSerial<'a> {
         Ok(())
     }
 
-    /// It deletes none, since the target may have other objects in it.
+    /// Creates the bucket if it is missing. The target may have other objects in it, which the source's lifecycle rules could expire.
     async fn write_bucket(&mut self) -> Result<(), Stop> {
-        if let Some(key) = bucket_of_prefix(&self.mirror.filter.prefix())
-            && self.copies.bucket.is_some()
-            && self.copies.bucket != self.bucket
+        let Mirror { follower, target, filter, .. } = self.mirror;
+        if let Some(bucket) = bucket_of_prefix(&filter.prefix()).zip(self.copies.bucket.clone())
+            && self.bucket.is_none()
         {
-            match self.mirror.write(&[(key, self.copies.bucket.clone())].into(), false).await {
-                Err(failure) if failure.is_permission_denied() => self.mirror.follower.note(failure),
+            match snapshot::restore(&target.client(), &[bucket], RestoreMode::Keep, 0).await {
+                Err(failure) if failure.is_permission_denied() => follower.note(format!("the S3 bucket is left out: {failure}")),
                 written => _ = written?,
             }
         }
@@ -78,11 +82,14 @@ impl<'a> MirroredSerial<'a> {
             let source = copy.replay.dataset.clone().extract(&[]);
             let names = match copy.changed() {
                 Changed::Some { names, flush_ms: None, .. } => names.keys().cloned().collect(),
-                changed => {
+                _ => {
                     let [wanted, held] = [&source, writer.read(&client).await?].map(|dataset| names_in(dataset, key_name(&prefix)));
-                    if let Changed::Anything = changed {
+                    // A flush or a burst of writes can make the copy reload too. A lost journal leaves it at an earlier position.
+                    let position = copy.replay.position();
+                    if self.positions.get(database).is_none_or(|written| position < *written) {
                         let listed = Listed { keys: held.len(), extra_keys: held.difference(&wanted).count() };
                         guard.admit(listed, follower.source.clock().latest_ms())?;
+                        self.positions.insert(*database, position);
                     }
                     &wanted | &held
                 }
@@ -96,6 +103,7 @@ impl<'a> MirroredSerial<'a> {
             };
             let count = |_: &Bytes, result| follower.count(usize::from(result != Restored::Unchanged));
             writer.write(&client, names.into_iter().map(restore), target.clock(), count).await?;
+            self.positions.insert(*database, copy.replay.position());
             copy.forget_changes(filter);
         }
         Ok(())

@@ -76,7 +76,7 @@ pub(super) async fn run(path: &Path, filter: KeyFilter, keep_ms: u64, global: &G
             global,
             path: &path,
             filter: &filter,
-            upkeep: Upkeep::new(&path, keep_ms, recorder.start().base),
+            upkeep: Upkeep::new(&path, keep_ms, recorder.start()),
             recorder: RefCell::new(recorder),
             pace: Pace::new(peers),
             downloads: Arc::new(Semaphore::new(DOWNLOADS_MAX)),

@@ -2,7 +2,7 @@
 
 use super::Session;
 use crate::backup::log::LogRecord;
-use crate::cli::follow::{Changed, Part, SerialCopies, Stop};
+use crate::cli::follow::{CHANGES_BYTES_MAX, Changed, Part, SerialCopies, Stop};
 use crate::limits::SERIAL_FRAGMENT_BYTES;
 use crate::message::key_name;
 use crate::serial::{Dataset, Effect, Record};
@@ -39,8 +39,9 @@ impl<'a> RecordedSerial<'a> {
                     follower.count(names.len());
                 }
                 // The source's records may name keys outside the prefix, which the backup must not have.
-                Changed::Some { names, flush_ms, .. } if !is_listing => {
-                    let records = records_of(&dataset.extract(&[]), names, *flush_ms);
+                Changed::Some { names, flush_ms, .. }
+                    if !is_listing && let Some(records) = records_of(&dataset.clone().extract(&[]), names, *flush_ms) =>
+                {
                     records.iter().try_for_each(|record| push(record.fragments(SERIAL_FRAGMENT_BYTES).collect()))?;
                     follower.count(names.len());
                 }
@@ -91,12 +92,16 @@ impl Part for RecordedSerial<'_> {
     }
 }
 
-/// Records that give some keys their state in a dataset, each at the time of its last change.
-fn records_of(dataset: &Dataset, names: &BTreeMap<Bytes, u64>, flush_ms: Option<u64>) -> Vec<Record> {
+/// Records that give some keys their state in a dataset, each at the time of its last change. `None` if they are too large.
+fn records_of(dataset: &Dataset, names: &BTreeMap<Bytes, u64>, flush_ms: Option<u64>) -> Option<Vec<Record>> {
     let mut effects = BTreeMap::<u64, Vec<Effect>>::new();
+    let mut room = CHANGES_BYTES_MAX;
     for (name, time_ms) in names {
-        effects.entry(*time_ms).or_default().extend(Effect::replacing(name, dataset.get(name).as_ref()));
+        for effect in Effect::replacing(name, dataset.get(name).as_ref()) {
+            room = room.checked_sub(effect.bytes())?;
+            effects.entry(*time_ms).or_default().push(effect);
+        }
     }
     let flush = flush_ms.map(|time_ms| (time_ms, vec![Effect::Flush]));
-    flush.into_iter().chain(effects).map(|(time_ms, effects)| Record { time_ms, effects }).collect()
+    Some(flush.into_iter().chain(effects).map(|(time_ms, effects)| Record { time_ms, effects }).collect())
 }

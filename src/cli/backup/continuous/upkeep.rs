@@ -22,17 +22,16 @@ pub(super) struct Upkeep {
 
 struct Findings {
     pruning: Result<Pruning, DirectoryError>,
-    damage: Vec<DirectoryError>,
+    damage: Vec<String>,
 }
 
 impl Upkeep {
-    /// `base` is the newest one, whose objects need no check.
-    pub fn new(path: &Path, keep_ms: u64, base: u64) -> Upkeep {
+    pub fn new(path: &Path, keep_ms: u64, log: &LogStart) -> Upkeep {
         Upkeep {
             path: path.into(),
             keep_ms,
             searched_log: Cell::new(0),
-            checked_base: Cell::new(base),
+            checked_base: Cell::new(if log.is_after_base { log.base } else { 0 }),
             search: RefCell::new(None),
             recent_objects: RefCell::new(None),
         }
@@ -55,7 +54,7 @@ impl Upkeep {
 
         let search = move || {
             let check = |base| Directory::open(&path)?.set_damaged_objects_aside(base);
-            let damage = new_base.map_or(Ok(Vec::new()), check).unwrap_or_else(|error| vec![error]);
+            let damage = new_base.map_or(Ok(Vec::new()), check).unwrap_or_else(|error| vec![error.to_string()]);
             Findings { pruning: Directory::open(&path).and_then(|directory| directory.pruning(time_ms)), damage }
         };
         self.search.replace(Some(spawn_blocking(search)));
