@@ -62,20 +62,22 @@ async fn scrape_cluster() -> Catalog {
     let flags = ["--tls-optional", "--tls-ca", &ca, "--tls-cert", &certificate, "--tls-key", &key];
 
     let mut cluster = cluster.flags(&flags).form().await;
+    let backup = crate::backup::continuous::follow(&cluster, "backup dir --follow").await;
     cluster.peers[3].kill().await;
     cluster.linked().await;
 
     let mut catalog = Catalog::default();
     let mut keys = 0..;
     // Only some keys belong to the peer that is down, and leave a hint.
-    until("a hint", async || {
+    until("a hint and a follower", async || {
         henge(&["--peer", &cluster.peers[0].address, "put", &format!("key{}", keys.next()?), "value"]).await;
         for peer in &cluster.peers[..3] {
             catalog.add_scrape(&peer.http().metrics().await);
         }
-        catalog.has("henge_hints").then_some(())
+        (catalog.has("henge_hints") && catalog.has("henge_follower_lag_seconds")).then_some(())
     })
     .await;
+    drop(backup);
     catalog
 }
 
