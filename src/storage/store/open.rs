@@ -8,7 +8,7 @@ use crate::limits::{
     LOG_PENDING_BYTES_FULL, SCRUB_PAUSE_MS_MAX, UNLOAD_AFTER_MS, UNLOAD_BYTES_MIN,
 };
 use crate::message::{Lsn, SyncMode};
-use crate::ring::{MemberId, PartitionId};
+use crate::ring::{Change, MemberId, PartitionId};
 use crate::storage::checkpoint::Manifest;
 use crate::storage::checkpoint::reader::remove_obsolete;
 use crate::storage::checkpoint::schedule::Checkpoints;
@@ -177,6 +177,11 @@ impl Store {
                 partition.resume_counter(identity.actor, identity.generation);
             }
         );
+
+        // A crash may have come between the formation and the identity that names its cluster.
+        if let (None, Some(Change::Formed { cluster, .. })) = (identity.cluster, store.index.membership().first()) {
+            store.identity.schedule_cluster(*cluster, store.log.last());
+        }
 
         if corruption.global {
             store.checkpoints.rewrite(0, Lsn(store.appended().0 + 1));

@@ -158,6 +158,23 @@ fn a_joiner_starts_incomplete_and_check_counts_only_its_replicas() {
 }
 
 #[test]
+fn a_store_that_crashes_just_after_joining_is_still_scrubbed() {
+    let (mut harness, _) = Harness::open(MemoryDisk::default(), 40);
+    let Snapshot { formed, config } = joining(harness.store.member());
+    harness.store.join_cluster(&formed, &RingState::new(config, Some(harness.store.actor())));
+    harness.write();
+
+    let (mut harness, _) = Harness::open(harness.disk, 41);
+    assert!(harness.store.ring_state().is_some());
+    harness.store.verify();
+    for _ in 0..100 {
+        harness.sleep(10);
+        harness.run_until_idle();
+    }
+    assert!(!harness.store.is_verifying());
+}
+
+#[test]
 fn an_unloaded_partition_is_marked_incomplete_and_only_current_sources_restore_it() {
     let mut harness = Harness::new(1);
     harness.step(HINT);
