@@ -1023,6 +1023,8 @@ rules! {
     ReadExpiresLocally("read_expires_locally", "ops", Gate),
     /// The round after a lost race begins without the lock.
     ContentionForgotten("contention_forgotten", "ops", Gate),
+    /// A sequencer that gets no notices runs the batch of each turn on a stale copy first.
+    MissedEntryForgotten("missed_entry_forgotten", "ops", Gate),
     /// A driver sends messages and responses without waiting for the WAL.
     EffectReleasedEarly("effect_released_early", "link", Gate),
     /// While a replica reads a cold key for one round, it holds back its responses to the rounds of all partitions.

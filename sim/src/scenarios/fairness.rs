@@ -133,6 +133,20 @@ pub(super) fn batch_outlasts_all_timeouts(seed: u64, print_trace: bool) -> Vec<V
     finish(world)
 }
 
+/// Neither writer hears of the other's entries.
+pub(super) fn turns_without_notices(seed: u64, print_trace: bool) -> Vec<Violation> {
+    let (mut world, [_, b, c]) = start_owners(seed, print_trace, Port::Serial);
+    let earlier = world.turns.commands.len();
+    let clients = [b, c].map(|node| keep_sending(&mut world, Port::Serial, node, long_increment(KEY, 0, 10_000), 2 * SECOND));
+    for client in clients {
+        world.join(client);
+    }
+
+    let (commands, runs) = (world.turns.commands.len() - earlier, world.turns.runs.len());
+    expect(&mut world, "fairness", commands > 20 && 4 * runs < 5 * commands, &format!("{commands} scripts have run {runs} times"));
+    finish(world)
+}
+
 /// The holder c is frozen or killed in the middle of a long batch.
 pub(super) fn working_holder_fails(seed: u64, print_trace: bool) -> Vec<Violation> {
     let (mut world, [_, b, c]) = start_owners(seed, print_trace, Port::Serial);

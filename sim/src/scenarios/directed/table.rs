@@ -60,6 +60,7 @@ pub const DIRECTED: &[Directed] = &[
         run: fairness::batch_outlasts_all_timeouts,
         detects: &[Rule::ContentionForgotten, Rule::WorkingHolderPassedOver],
     },
+    Directed { name: "writers get no notices", run: fairness::turns_without_notices, detects: &[Rule::MissedEntryForgotten] },
     Directed { name: "a holder reloads its database", run: serial::holder_reloads, detects: &[Rule::ReloadKeepsTurn] },
     Directed { name: "a working holder fails", run: fairness::working_holder_fails, detects: &[] },
     Directed {

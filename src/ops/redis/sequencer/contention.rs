@@ -14,6 +14,8 @@ use std::time::Duration;
 
 /// Rounds take the lock for this long after one has lost a race, or would have lost it without the lock.
 const CONTENTION_PERIOD: Duration = Duration::from_secs(1);
+/// This many turns begin with a peek, after the copy has lacked an entry of which no notice has told.
+const WARY_TURNS: u32 = 16;
 
 #[derive(Default)]
 pub(super) struct Contention {
@@ -21,6 +23,7 @@ pub(super) struct Contention {
     until: Duration,
     /// Where the writer of an unfinished record was last found to have stalled. On full disks, the journal stays there.
     stalled_head: Option<Head>,
+    wary_turns: u32,
 }
 
 impl Contention {
@@ -34,6 +37,19 @@ impl Contention {
     /// Notes that another peer has moved the head.
     pub fn on_rival(&mut self, now: Duration) {
         self.until = now + CONTENTION_PERIOD;
+    }
+
+    /// Notes that the copy was stale although this peer had the lock. Notices do not cross a cut link.
+    pub fn on_missed_entry(&mut self) {
+        mutant!(MissedEntryForgotten, return);
+        self.wary_turns = WARY_TURNS;
+    }
+
+    /// True if the turn that begins must check its copy first. It could otherwise be lost, and the next one is far away.
+    pub fn begin_wary_turn(&mut self) -> bool {
+        let is_wary = self.wary_turns > 0;
+        self.wary_turns -= u32::from(is_wary);
+        is_wary
     }
 
     /// Waits while another writer advances the record that is unfinished in the copy. Returns true if the head has moved.

@@ -68,6 +68,11 @@ impl<B: RedisBackend> Sequencer<'_, B> {
                 mutant!(LoserRunsUnlocked, drop(lock.take()));
                 if attempt > 0 {
                     self.copy.mark_behind();
+                } else if self.contention.begin_wary_turn() && !self.copy.is_behind() {
+                    self.await_peek().await?;
+                    if self.copy.is_behind() {
+                        self.contention.on_missed_entry();
+                    }
                 }
                 self.read_mail();
                 is_current = false;
@@ -87,10 +92,14 @@ impl<B: RedisBackend> Sequencer<'_, B> {
 
             let bytes: usize = batch.record.effects.iter().map(Effect::bytes).sum();
             self.waiters.suspend_timeouts(batch.results.served.keys().copied());
+            let had_turn = lock.is_some();
             let result = self.commit(batch, &mut lock).await;
             self.waiters.resume_timeouts();
             if result? == Attempt::Done {
                 return Ok(());
+            }
+            if had_turn {
+                self.contention.on_missed_entry();
             }
 
             // On a very slow network a large record may be interrupted each time, and its entries still fill the journal.
