@@ -273,13 +273,14 @@ pub const CONTRADICTIONS: &[&str] = &[
 /// Operations and parameters that are not crossed, and why.
 pub const EXCLUDED: &[(&str, &str)] = &[
     ("POST /batch/get, POST /changes", "they only read"),
-    ("henge get, henge query, henge why, henge scan, henge watch, henge export, henge backup", "they only read"),
+    ("henge get, henge query, henge why, henge scan, henge watch, henge export, henge backup, henge history", "they only read"),
     (
         "henge up, henge serve, henge config, henge check, henge form, henge status, henge ring, henge cluster, henge top, \
          henge token, henge tls, henge health, henge gen, henge completions, henge help",
         "they touch no key",
     ),
     ("henge load, henge restore", "they write whole keys, and are among the sources"),
+    ("henge mirror", "it writes whole keys, as a restore does"),
     ("henge shell, henge bench", "they send the requests of other commands"),
     ("DELETE /keys, --prefix, --all, --yes, FLUSHDB, FLUSHALL", "they delete many keys, whatever those hold"),
     ("PFADD, PFMERGE, RESTORE, RESTORE-ASKING", "their bytes are binary, and tests/resp/payloads.rs compares them with Redis's"),
