@@ -126,8 +126,10 @@ impl Compaction {
         let allowed = self.garbage_threshold(cx, is_quiet);
 
         let best = best.filter(|victim| self.suspect.contains(&victim.info.id) || reclaimable > allowed || cx.is_full());
-        if garbage > allowed || cx.is_full() || self.cleanup.drops_empty_segments() {
-            for id in empty {
+        let drops_all = garbage > allowed || cx.is_full() || self.cleanup.drops_empty_segments();
+        for id in empty {
+            // An empty suspect is never a victim, and would stay one for good.
+            if drops_all || self.suspect.contains(&id) {
                 self.note_empty(cx, id);
             }
         }

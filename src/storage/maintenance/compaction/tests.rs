@@ -4,7 +4,7 @@ use super::Stage;
 use super::picker::QUIET_MS_MAX;
 use crate::ring::PartitionId;
 use crate::storage::index::usage::Usage;
-use crate::storage::log::segment::{HEADER_BYTES, segment_path};
+use crate::storage::log::segment::{HEADER_BYTES, cold, segment_path};
 use crate::storage::testing::harness::{Harness, check_property, copy, open, state, steps};
 use crate::storage::{DiskJob, Location, Store, check, execute};
 use crate::vclock::version::{Life, Version};
@@ -148,6 +148,19 @@ fn idle_store_checkpoints_to_reclaim_garbage() {
     }
     assert!(harness.store.garbage() <= 40_000, "{} bytes are left", harness.store.garbage());
     assert_counted(&harness.store);
+}
+
+#[test]
+fn a_torn_cold_segment_that_nothing_uses_is_dropped_below_the_threshold() {
+    let mut harness = Harness::new(4);
+    put(&mut harness, &Bytes::from("key"));
+    harness.run_until_idle();
+    harness.disk.put(&segment_path(cold(99)), b"torn".to_vec());
+    harness.restart();
+
+    harness.sleep(2 * QUIET_MS_MAX);
+    harness.run_until_idle();
+    assert!(!harness.store.is_verifying() && harness.store.compaction().cold.is_empty());
 }
 
 #[test]
