@@ -244,7 +244,11 @@ impl<B: S3Backend> Bucket<B> {
             tagging: Tagging::of(tags),
         };
 
-        let value = self.value_of(manifest, &attributes).await?;
+        let value = match self.value_of(manifest, &attributes).await {
+            // Another request has completed or aborted the upload, and its parts have been collected.
+            Err(_) if !assembly.exists().await? => return Err(no_such_upload()),
+            value => value?,
+        };
         let complete = async |guard: KeyStep| {
             retry_write(&self.backend, || assembly.complete(guard.clone(), value.clone())).await?.ok_or_else(no_such_upload)
         };
