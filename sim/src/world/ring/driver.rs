@@ -50,8 +50,9 @@ impl World {
     /// Updates the oracles' view of a peer's configuration after a batch.
     pub(in crate::world) fn observe_batch(&mut self, n: usize) {
         self.observe_ring(n);
-        if self.plan.founders() == 1 && self.nodes[n].epoch == Some(0) {
-            // A sole founder has no peer to report to.
+        // A sole founder has no peer to report to. At an old level, it is in epoch 1 at once.
+        let is_first_epoch = self.nodes[n].epoch.is_some_and(|epoch| epoch <= 1);
+        if self.plan.founders() == 1 && is_first_epoch && self.config().participants().count() == 1 {
             self.nodes[n].voter = Some(self.nodes[n].actor);
         }
     }
