@@ -30,6 +30,8 @@ const LONG_KEY_BYTES: usize = 2_000;
 const PHOTOS: usize = 40;
 const SCANS: usize = 400;
 const LONG_KEYS: usize = 1_000;
+/// The resident size includes at least this much of the executable, which the kernel can drop.
+const PROGRAM_BYTES: u64 = 24 << 20;
 
 /// What each of its clients sends.
 #[derive(Clone)]
@@ -210,7 +212,7 @@ async fn run(cluster: &Cluster, name: &str, loads: &[Load], clients: usize) {
 
     let peaks = Vec::from_iter(cluster.peers.iter().map(|peer| peer.status_bytes("VmHWM") >> 20));
     println!("{name}: {peaks:?} MiB");
-    cluster.peers.iter().for_each(|peer| peer.assert_peak_memory_below(MEMORY_BYTES_MIN));
+    cluster.peers.iter().for_each(|peer| peer.assert_peak_memory_below(MEMORY_BYTES_MIN + PROGRAM_BYTES));
 }
 
 #[tokio::test]

@@ -16,7 +16,7 @@ const COLLECT_INTERVAL_MS: u64 = 200;
 const CACHE_FIT_INTERVAL_MS: u64 = 1_000;
 /// With less headroom than 1/n of `--memory`, or than these bytes, each sample first reclaims all free pages, and fits the cache.
 const URGENT_SHARE: usize = 32;
-const URGENT_BYTES_MIN: usize = 32 << 20;
+const URGENT_BYTES_MIN: usize = 24 << 20;
 /// Likewise, the headroom counts as exhausted.
 const EXHAUSTED_SHARE: usize = 64;
 const EXHAUSTED_BYTES_MIN: usize = 12 << 20;
