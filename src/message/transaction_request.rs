@@ -262,7 +262,7 @@ impl StepWrite {
     fn bytes(&self) -> usize {
         match self {
             StepWrite::Operation(operation) => operation.bytes(MEMBER_OVERHEAD),
-            StepWrite::Edit(edit) => change_bytes(&edit.change),
+            StepWrite::Edit(edit) => edit.change.bytes(),
             StepWrite::PutWithContext(body, _, context) => body_bytes(body) + context.len(),
             StepWrite::Restore(packed, _) => packed.len(),
             StepWrite::Evict => 0,
@@ -282,17 +282,20 @@ impl From<Edit> for StepWrite {
     }
 }
 
-fn change_bytes(change: &Change) -> usize {
-    match change {
-        Change::Put(body) => body_bytes(body),
-        Change::Set { path, json } => path.len() + json.len(),
-        Change::Merge(json) => json.len(),
-        Change::Members(members) => Change::members_bytes(members),
-        Change::Delete { path } | Change::Increment { path, .. } => path.len(),
-        Change::Elements { path, add, remove } => {
-            path.len() + add.iter().chain(remove).map(|member| MEMBER_OVERHEAD + member.len()).sum::<usize>()
+impl Change {
+    /// About the size of its data.
+    pub(crate) fn bytes(&self) -> usize {
+        match self {
+            Change::Put(body) => body_bytes(body),
+            Change::Set { path, json } => path.len() + json.len(),
+            Change::Merge(json) => json.len(),
+            Change::Members(members) => Change::members_bytes(members),
+            Change::Delete { path } | Change::Increment { path, .. } => path.len(),
+            Change::Elements { path, add, remove } => {
+                path.len() + add.iter().chain(remove).map(|member| MEMBER_OVERHEAD + member.len()).sum::<usize>()
+            }
+            Change::Expire => 0,
         }
-        Change::Expire => 0,
     }
 }
 

@@ -27,6 +27,10 @@ use axum::extract::{Extension, Request};
 use axum::http::{HeaderMap, StatusCode};
 use bytes::Bytes;
 use serde::Serialize;
+use tokio::sync::Semaphore;
+
+/// The running puts of a batch have at most 1/n of `--memory`. Each is copied to the log and to several links, without a charge.
+const WINDOW_SHARE: usize = 64;
 
 /// The result of one entry.
 #[derive(Serialize)]
@@ -206,7 +210,10 @@ fn result_text(key: &[u8], result: Result<Lookup, Failure>, lww: bool, earlier_b
 pub(super) async fn put(Extension(state): Extension<AppState>, request: Request) -> HandlerResult {
     let (puts, _body) = parse_writes(&state, request, parse_puts).await?;
     let backend = state.backend();
+    let window_bytes = (state.ledger().memory_bytes() / WINDOW_SHARE).min(BATCH_BYTES_MAX);
+    let window = &Semaphore::new(window_bytes);
     let results = puts.into_iter().map(|put| async move {
+        let _share = window.acquire_many(put.change.bytes().min(window_bytes) as u32).await;
         let key = put.key.clone();
         EntryResult::written(&key, StatusCode::CREATED, put.send(backend).await)
     });
@@ -233,7 +240,7 @@ pub(super) async fn delete(Extension(state): Extension<AppState>, request: Reque
     Ok(json_response(StatusCode::OK, &Outcomes { results: run_concurrently(results).await }))
 }
 
-/// Returns the authorized writes of a request with the options of its query, and the body, whose reservation covers them.
+/// Returns the authorized writes of a request with the options of its query, and the emptied body, whose reservation covers them.
 async fn parse_writes(
     state: &AppState,
     request: Request,
@@ -246,8 +253,8 @@ async fn parse_writes(
     let deadline_ms = query.deadline_ms()?;
     check_headers(&parts.headers)?;
 
-    let buffered = read_body(state, &parts.headers, body, BATCH_BYTES_MAX).await?;
-    let writes = parse(&buffered.bytes)?;
+    let mut buffered = read_body(state, &parts.headers, body, BATCH_BYTES_MAX).await?;
+    let writes = parse(&std::mem::take(&mut buffered.bytes))?;
     note_keys(writes.iter().map(|write| &write.key[..]));
     authorize_all(state, writes.iter().map(|write| Action::Write(&write.key)))?;
 

@@ -19,7 +19,7 @@ use std::collections::BTreeSet;
 
 /// The keys of a `/batch/get`.
 pub(super) fn parse_keys(body: &[u8]) -> Result<Vec<Bytes>, Problem> {
-    parse_object::<GetBatch>(strip_bom(body))?.keys.parse(BATCH_ENTRIES_MAX, parse_key)
+    parse_object::<GetBatch<'_>>(strip_bom(body))?.keys.parse(BATCH_ENTRIES_MAX, parse_key)
 }
 
 /// The writes of a `/batch/put`, without the options that the query sets.
@@ -44,7 +44,7 @@ pub(super) fn parse_deletes(body: &[u8]) -> Result<Vec<Write>, Problem> {
 
 fn parse_writes(body: &[u8], parse_entry: fn(&[u8]) -> Result<Write, Problem>) -> Result<Vec<Write>, Problem> {
     let mut keys = BTreeSet::new();
-    parse_object::<WriteBatch>(strip_bom(body))?.entries.parse(BATCH_ENTRIES_MAX, |entry| {
+    parse_object::<WriteBatch<'_>>(strip_bom(body))?.entries.parse(BATCH_ENTRIES_MAX, |entry| {
         let write = parse_entry(entry.get().as_bytes())?;
         if !keys.insert(write.key.clone()) {
             let problem = bad_body("an earlier entry has the same key, and entries are not written in order");
@@ -57,12 +57,12 @@ fn parse_writes(body: &[u8], parse_entry: fn(&[u8]) -> Result<Write, Problem>) -
 /// The unparsed elements of an array. Those past the limit are only counted: millions of tiny ones would take many times the
 /// memory that was reserved for the body.
 #[derive(Default)]
-pub(super) struct Entries {
-    kept: Vec<Box<RawValue>>,
+pub(super) struct Entries<'a> {
+    kept: Vec<&'a RawValue>,
     count: usize,
 }
 
-impl Entries {
+impl Entries<'_> {
     pub(super) fn is_empty(&self) -> bool {
         self.count == 0
     }
@@ -74,28 +74,28 @@ impl Entries {
         mut parse: impl FnMut(&RawValue) -> Result<T, Problem>,
     ) -> Result<Vec<T>, Problem> {
         check_count(self.count, count_max)?;
-        (1..).zip(self.kept).map(|(number, entry)| parse(&entry).map_err(|problem| problem.in_entry(number))).collect()
+        (1..).zip(self.kept).map(|(number, entry)| parse(entry).map_err(|problem| problem.in_entry(number))).collect()
     }
 }
 
-impl<'de> Deserialize<'de> for Entries {
-    fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Entries, D::Error> {
+impl<'de: 'a, 'a> Deserialize<'de> for Entries<'a> {
+    fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Entries<'a>, D::Error> {
         from.deserialize_seq(Entries::default())
     }
 }
 
-impl<'de> Visitor<'de> for Entries {
-    type Value = Entries;
+impl<'de: 'a, 'a> Visitor<'de> for Entries<'a> {
+    type Value = Entries<'a>;
 
     fn expecting(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str("an array")
     }
 
-    fn visit_seq<A: SeqAccess<'de>>(mut self, mut elements: A) -> Result<Entries, A::Error> {
+    fn visit_seq<A: SeqAccess<'de>>(mut self, mut elements: A) -> Result<Entries<'a>, A::Error> {
         while let Some(element) = elements.next_element::<&RawValue>()? {
             self.count += 1;
             if self.count <= BATCH_ENTRIES_MAX {
-                self.kept.push(element.to_owned());
+                self.kept.push(element);
             }
         }
         Ok(self)
@@ -110,14 +110,16 @@ struct Base64 {
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct GetBatch {
-    keys: Entries,
+struct GetBatch<'a> {
+    #[serde(borrow)]
+    keys: Entries<'a>,
 }
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct WriteBatch {
-    entries: Entries,
+struct WriteBatch<'a> {
+    #[serde(borrow)]
+    entries: Entries<'a>,
 }
 
 /// A `/batch/put` entry. It must have exactly one of `json`, `text` and `base64`. The last two may have a `content_type`,
@@ -266,7 +268,8 @@ mod tests {
 
     #[test]
     fn entries_past_the_limit_are_counted_but_not_kept() {
-        let entries: Entries = serde_json::from_str(&format!("{:?}", vec!["a"; 5_000])).unwrap();
+        let text = format!("{:?}", vec!["a"; 5_000]);
+        let entries: Entries<'_> = serde_json::from_str(&text).unwrap();
         assert_eq!((entries.kept.len(), entries.count), (BATCH_ENTRIES_MAX, 5_000));
         assert_eq!(entries.parse(BATCH_ENTRIES_MAX, parse_key).unwrap_err().status(), 413);
         let full = format!(r#"{{"keys": {:?}}}"#, vec!["a"; BATCH_ENTRIES_MAX]);

@@ -44,14 +44,15 @@ struct PageJson {
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct RequestJson {
+struct RequestJson<'a> {
     prefix: Option<Box<RawValue>>,
     key: Option<Box<RawValue>>,
     cursor: Option<String>,
     /// In seconds.
     wait: Option<u32>,
     limit: Option<u32>,
-    refresh: Option<Entries>,
+    #[serde(borrow)]
+    refresh: Option<Entries<'a>>,
     from_now: Option<bool>,
 }
 

@@ -73,7 +73,7 @@ pub(super) async fn post(Extension(state): Extension<AppState>, request: Request
     require_plain_body(&parts.headers)?;
 
     let buffered = read_body(&state, &parts.headers, body, DOCUMENT_BYTES_MAX).await?;
-    let change = parse_object::<Update>(strip_bom(&buffered.bytes))?.into_change(target.path.to_text())?;
+    let change = parse_object::<Update<'_>>(strip_bom(&buffered.bytes))?.into_change(target.path.to_text())?;
     let is_increment = matches!(change, Change::Increment { .. });
     write(&state, &target, &head, change, StatusCode::NO_CONTENT).await.map_err(|problem| {
         problem.next_if_unknown(if is_increment {
@@ -107,15 +107,17 @@ fn parse_write(state: &AppState, parts: &Parts, parameters: &[&str]) -> Result<(
 /// The body of a POST.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Update {
+struct Update<'a> {
     increment: Option<i64>,
-    add: Option<Entries>,
-    remove: Option<Entries>,
+    #[serde(borrow)]
+    add: Option<Entries<'a>>,
+    #[serde(borrow)]
+    remove: Option<Entries<'a>>,
 }
 
-impl Update {
+impl Update<'_> {
     fn into_change(self, path: String) -> Result<Change, Problem> {
-        let members = |list: Option<Entries>| match list.filter(|list| !list.is_empty()) {
+        let members = |list: Option<Entries<'_>>| match list.filter(|list| !list.is_empty()) {
             Some(list) => list.parse(BATCH_ENTRIES_MAX, |member| parse_bytes(member, "member").map(Bytes::from)),
             None => Ok(Vec::new()),
         };

@@ -28,8 +28,9 @@ const AFTER_UNKNOWN: &str =
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Transaction {
-    operations: Entries,
+struct Transaction<'a> {
+    #[serde(borrow)]
+    operations: Entries<'a>,
 }
 
 /// Any conditions, at most one change, and perhaps a new expiry for the whole key.
@@ -103,7 +104,7 @@ pub(super) async fn post(Extension(state): Extension<AppState>, request: Request
 
 /// The steps of each operation.
 fn parse_steps(body: &[u8]) -> Result<Vec<Vec<KeyStep>>, Problem> {
-    let operations = parse_object::<Transaction>(strip_bom(body))?.operations;
+    let operations = parse_object::<Transaction<'_>>(strip_bom(body))?.operations;
     operations.parse(TRANSACTION_OPERATIONS_MAX, |json| Operation::parse(json.get().as_bytes())?.into_steps())
 }
 
