@@ -360,6 +360,8 @@ rules! {
     WriteAwaitsProposer("write_awaits_proposer", "peer", Gate),
     /// A refused retry is reported as not written.
     RefusalHidesAttempt("refusal_hides_attempt", "peer", Gate),
+    /// A transaction that has timed out at its proposer spends its last moments on preempting that.
+    TimeoutStartsDuel("timeout_starts_duel", "peer", Gate),
     /// The receipts of a burst stay until their sender writes again.
     IdleSenderKeepsReceipts("idle_sender_keeps_receipts", "peer", Gate),
     /// Every attempt of a transaction runs.
@@ -553,6 +555,8 @@ rules! {
     AssemblyCapped("assembly_capped", "object", Gate),
     /// A multipart upload is completed although it was aborted or has expired.
     CompletedAfterAbort("completed_after_abort", "object", Gate),
+    /// A repeated completion fails because the first one has freed the parts.
+    RepeatedCompletionNeedsParts("repeated_completion_needs_parts", "ops", Gate),
     /// The chunks of replaced and unlisted parts are never deleted.
     UnusedPartsKept("unused_parts_kept", "object", Gate),
     /// Every attempt at a part is written to the same chunks.
@@ -1025,6 +1029,8 @@ rules! {
     ContentionForgotten("contention_forgotten", "ops", Gate),
     /// A sequencer that gets no notices runs the batch of each turn on a stale copy first.
     MissedEntryForgotten("missed_entry_forgotten", "ops", Gate),
+    /// An append waits for the turns of all other writers, only to find the head moved.
+    StaleAppendQueues("stale_append_queues", "peer", Gate),
     /// A driver sends messages and responses without waiting for the WAL.
     EffectReleasedEarly("effect_released_early", "link", Gate),
     /// While a replica reads a cold key for one round, it holds back its responses to the rounds of all partitions.

@@ -147,6 +147,25 @@ pub(super) fn turns_without_notices(seed: u64, print_trace: bool) -> Vec<Violati
     finish(world)
 }
 
+/// Two peers take long turns. The third has been idle, so its first append has no lock.
+pub(super) fn writer_joins_turns(seed: u64, print_trace: bool) -> Vec<Violation> {
+    let (mut world, mut peers) = start_owners(seed, print_trace, Port::Serial);
+    peers.rotate_left(seed as usize % 3);
+    let [idle, busy @ ..] = peers;
+    let clients = busy.map(|node| keep_sending(&mut world, Port::Serial, node, long_increment(KEY, 0, SECOND / 3), 4 * SECOND));
+    wait(&mut world, 2 * SECOND);
+
+    let earlier = world.turns.runs.len();
+    expect_increment(&mut world, Port::Serial, idle, 2 * SECOND);
+    let runs = world.turns.runs[earlier..].iter().filter(|run| run.during.end < world.time).count();
+    expect(&mut world, "fairness", runs <= 2, &format!("a command has waited for {runs} turns of two other peers"));
+
+    for client in clients {
+        world.join(client);
+    }
+    finish(world)
+}
+
 /// The holder c is frozen or killed in the middle of a long batch.
 pub(super) fn working_holder_fails(seed: u64, print_trace: bool) -> Vec<Violation> {
     let (mut world, [_, b, c]) = start_owners(seed, print_trace, Port::Serial);

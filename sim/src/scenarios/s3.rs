@@ -5,7 +5,7 @@ pub(super) mod lifecycle;
 
 use super::directed::{SECOND, start, wait};
 use super::ring_changes::{expect, finish};
-use super::transactions::{self, MOMENT, block_applies, sever};
+use super::transactions::{self, MOMENT, block_applies, hold, release, sever};
 use crate::linearizability::register::Condition;
 use crate::oracle::Violation;
 use crate::plan::Plan;
@@ -14,6 +14,7 @@ use crate::plan::s3::S3Plan;
 use crate::world::World;
 use crate::world::s3::{Client, Data, Multipart, key_of};
 use crate::world::tasks::Promise;
+use henge::unstable::consensus::ConsensusMessage;
 use henge::unstable::object::Settings;
 use henge::unstable::s3::{Code, Error, Sizes};
 use std::rc::Rc;
@@ -105,6 +106,30 @@ pub(super) fn abort_races_with_completion(seed: u64, print_trace: bool) -> Vec<V
         let has_one_winner = errors.contains(&None) && errors.contains(&Some(Code::NoSuchUpload));
         expect(&mut world, "object", has_one_winner, &format!("a completion and an abort ended with {errors:?}"));
     }
+    finish(world)
+}
+
+/// A completion is sent twice. After one request has read the table, the part is collected and the inline object is replaced.
+pub(super) fn completion_outlasts_its_parts(seed: u64, print_trace: bool) -> Vec<Violation> {
+    let (mut world, [a, b, _]) = start_owners(seed, print_trace);
+    let upload = run(&mut world, a, async |client| {
+        let upload = client.create_upload(NAME).await?;
+        client.upload_part(&upload, 1, inline(b'a')).await.map(|()| upload)
+    });
+    let Some(upload) = upload else { return world.violations };
+
+    let is_table = |message: &_| matches!(message, ConsensusMessage::Forwarded { outcome, .. } if outcome.results.len() > 2);
+    hold(&mut world, move |_, to, message| to == b && is_table(message));
+    let repeated = upload.clone();
+    let late = begin(&mut world, b, async move |client| client.complete(&repeated, &[1], Condition::Always).await);
+    wait(&mut world, MOMENT);
+    run(&mut world, a, async move |client| client.complete(&upload, &[1], Condition::Always).await);
+    run(&mut world, a, async |client| client.put(NAME, Condition::Always, inline(b'b')).await);
+    world.poll_until(LEASE, "scenario", "the part is collected", |world| world.internal_keys() == 0);
+
+    release(&mut world);
+    let error = error_of(&mut world, late);
+    expect(&mut world, "object", error == Some(Code::NoSuchUpload), &format!("a repeated completion ended with {error:?}"));
     finish(world)
 }
 

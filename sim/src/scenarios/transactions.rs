@@ -20,6 +20,8 @@ use henge::unstable::membership::{Command, Phase};
 use henge::unstable::message::DotReport;
 use henge::unstable::peer_message::PeerMessage;
 use henge::unstable::ring::PartitionId;
+use std::cell::Cell;
+use std::rc::Rc;
 
 pub(super) const X: &str = "{tag}x";
 const Y: &str = "{tag}y";
@@ -166,6 +168,26 @@ pub(super) fn chosen_and_preempted(seed: u64, print_trace: bool) -> Vec<Violatio
     hold(&mut world, |_, _, _| false);
     wait(&mut world, 3 * SECOND);
     run(&mut world, a, [read(X)]);
+    audit(world)
+}
+
+/// The votes for a's batch are late, so a gives a transaction up shortly before its short timeout ends at c.
+pub(super) fn proposer_times_out(seed: u64, print_trace: bool) -> Vec<Violation> {
+    let (mut world, [a, _, c]) = start_owners(seed, print_trace);
+    run(&mut world, a, [read(X)]);
+
+    let has_rival = Rc::new(Cell::new(false));
+    let rival = has_rival.clone();
+    hold(&mut world, move |from, to, message| {
+        rival.set(rival.get() || (from != a && matches!(message, ConsensusMessage::Prepare { .. })));
+        to == a && matches!(message, ConsensusMessage::Accepted { .. })
+    });
+
+    let mut hasty = transaction([create("c")]);
+    hasty.deadline_ms = 400;
+    world.transact(CLIENT, c, hasty, |_, _, _| {});
+    wait(&mut world, SECOND / 2);
+    expect(&mut world, "fairness", !has_rival.get(), "a transaction without time left has preempted its proposer");
     audit(world)
 }
 

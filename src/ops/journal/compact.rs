@@ -72,7 +72,7 @@ impl Compactor {
         if damaged.is_none() && self.catalog.as_ref().is_some_and(|known| !is_due(&known.snapshot)) {
             return Ok(());
         }
-        let mut catalog: Catalog = journal.read(JournalKey::Catalog).await?;
+        let mut catalog: Catalog = journal.read_for_swap(JournalKey::Catalog).await?;
         self.record(journal, &catalog);
 
         // A peer that cannot load the journal would truncate it before an abandoned upload has timed out.
@@ -174,7 +174,7 @@ impl<B: Backend> Journal<'_, B> {
     /// Deletes the entries and parts below `target`. It leaves the rest to another peer that does the same.
     async fn trim(&self, target: Floor) -> Result<(), Failure> {
         let entries = ((TRIM_BYTES / self.settings.fragment_bytes) as u64).clamp(1, TRIM_ENTRIES);
-        let mut floor: Floor = self.read(JournalKey::Floor).await?;
+        let mut floor: Floor = self.read_for_swap(JournalKey::Floor).await?;
         while floor.entry < target.entry || floor.part < target.part {
             let next = Floor {
                 entry: target.entry.clamp(floor.entry, floor.entry.saturating_add(entries)),

@@ -160,6 +160,12 @@ impl<'a, B: Backend> Journal<'a, B> {
         Ok(read.send(self.backend).await?.into_found().and_then(|found| bytes_of(found.value)))
     }
 
+    /// Reads the catalog or the floor without a round, which would hold up the appends. The value has been chosen, but may have been
+    /// replaced, and a swap then fails.
+    async fn read_for_swap<T: DeserializeOwned + Default>(&self, key: JournalKey) -> Result<T, Failure> {
+        self.decode(self.read_plain(key, Quorum::Default).await?)
+    }
+
     /// A missing key stands for the default value.
     fn decode<T: DeserializeOwned + Default>(&self, stored: Option<Bytes>) -> Result<T, Failure> {
         stored.map_or_else(|| Ok(T::default()), |bytes| serial::decode(&bytes).map_err(|error| self.unreadable(error)))

@@ -14,6 +14,7 @@ use super::{
 };
 use crate::auth::{Action, UPLOADS_ROOT};
 use crate::base::msgpack;
+use crate::broken::unless_mutant;
 use crate::limits::OBJECT_PARTS_MAX;
 use crate::limits::s3::PAGE_ENTRIES_MAX;
 use crate::message::{Body, Expiry, Extent, Failure, KeyStep, Manifest, ObjectId, Typed};
@@ -246,7 +247,9 @@ impl<B: S3Backend> Bucket<B> {
 
         let value = match self.value_of(manifest, &attributes).await {
             // Another request has completed or aborted the upload, and its parts have been collected.
-            Err(_) if !assembly.exists().await? => return Err(no_such_upload()),
+            Err(_) if unless_mutant!(RepeatedCompletionNeedsParts, !assembly.exists().await?, false) => {
+                return Err(no_such_upload());
+            }
             value => value?,
         };
         let complete = async |guard: KeyStep| {

@@ -133,10 +133,12 @@ impl Requests {
     }
 
     /// Sends a transaction to its proposer.
-    pub fn forward_transaction(&mut self, cx: &mut Cx<'_>, target: MemberId, call: PendingCall) {
+    pub fn forward_transaction(&mut self, cx: &mut Cx<'_>, target: MemberId, mut call: PendingCall) {
         // The proposer times out first, because it can tell whether the transaction may still take effect.
         let left_ms = call.deadline_ms.saturating_sub(cx.now.monotonic_ms);
-        let transaction = TransactionRequest { deadline_ms: (left_ms - left_ms / 8) as u32, ..call.transaction.clone() };
+        let attempt_ms = left_ms - left_ms / 8;
+        call.attempt_end_ms = cx.now.monotonic_ms + attempt_ms;
+        let transaction = TransactionRequest { deadline_ms: attempt_ms as u32, ..call.transaction.clone() };
         let ticket = call.ticket.clone();
         let lock = if let CallLock::Needed(need) = call.lock { Some(need) } else { None };
 

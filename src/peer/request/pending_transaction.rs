@@ -39,6 +39,8 @@ pub(in crate::peer) struct PendingCall {
     pub transaction: TransactionRequest,
     /// Monotonic milliseconds.
     pub deadline_ms: u64,
+    /// When the owner to which it was last forwarded gives it up (monotonic milliseconds).
+    pub attempt_end_ms: u64,
     /// The owners that this peer has asked to propose it, ending with the current one.
     pub tried: Recipients,
     pub lock: CallLock,

@@ -30,7 +30,15 @@ impl InFlight {
     pub fn open_call(&mut self, caller: Caller, transaction: TransactionRequest, deadline_ms: u64) -> PendingCall {
         self.calls += 1;
         self.call_bytes += transaction.bytes();
-        PendingCall { caller, transaction, deadline_ms, tried: Recipients::new(), lock: CallLock::None, ticket: None }
+        PendingCall {
+            caller,
+            transaction,
+            deadline_ms,
+            attempt_end_ms: deadline_ms,
+            tried: Recipients::new(),
+            lock: CallLock::None,
+            ticket: None,
+        }
     }
 
     pub fn len(&self) -> usize {

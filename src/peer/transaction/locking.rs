@@ -2,37 +2,50 @@
 //!
 //! Its proposer takes them, which is usually their server. The peer that received it does so if the cluster has no receipts yet, or
 //! if the queue is long, because only that peer can restart the timeout after the wait.
+//!
+//! An append to a journal waits only briefly. The holder ahead of it is moving the head, so it would be refused after its wait.
 
 use super::Transactions;
-use crate::broken::unless_mutant;
+use crate::broken::{mutant, unless_mutant};
 use crate::consensus::ConsensusMessage;
 use crate::limits::REQUEST_DEADLINE_MS;
 use crate::message::lock::{LockId, LockNeed};
-use crate::message::{Failure, FailureKind};
+use crate::message::{Failure, FailureKind, KeyResult, TransactionOutcome};
+use crate::peer::CHECK_MS;
 use crate::peer::env::Cx;
 use crate::peer::lock::Locks;
 use crate::peer::replica::Replica;
 use crate::peer::request::Requests;
 use crate::peer::request::admit::deadline;
 use crate::peer::request::pending_transaction::{CallLock, Caller, PendingCall};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The share of its timeout for which another peer's transaction waits here.
 const PATIENCE_MS: u64 = REQUEST_DEADLINE_MS / 4;
+/// The wait of an append, which allows for a round trip to the lock server.
+const APPEND_PATIENCE_MS: u64 = CHECK_MS / 2;
 
 #[derive(Default, Debug)]
 pub(super) struct LockWaits {
     /// The calls whose locks are requested at the end of this batch.
     pub new: Vec<(PendingCall, LockNeed)>,
-    waiting: BTreeMap<LockId, PendingCall>,
-    /// When those of other peers return to their senders (monotonic milliseconds). The times ascend with the ids.
-    due_ms: BTreeMap<LockId, u64>,
+    /// Each call, and when its wait ends (monotonic milliseconds).
+    waiting: BTreeMap<LockId, (PendingCall, Option<u64>)>,
+    ends: BTreeSet<(u64, LockId)>,
 }
 
 impl LockWaits {
     #[inline]
     pub fn next_wake(&self) -> Option<u64> {
-        self.due_ms.first_key_value().map(|(_, due_ms)| *due_ms)
+        self.ends.first().map(|(end_ms, _)| *end_ms)
+    }
+
+    fn remove(&mut self, id: LockId) -> Option<PendingCall> {
+        let (call, end_ms) = self.waiting.remove(&id)?;
+        if let Some(end_ms) = end_ms {
+            self.ends.remove(&(end_ms, id));
+        }
+        Some(call)
     }
 }
 
@@ -43,20 +56,17 @@ impl Transactions {
     }
 
     pub fn request_locks(&mut self, cx: &Cx<'_>, locks: &mut Locks) {
-        let LockWaits { new, waiting, due_ms } = &mut self.lock_waits;
+        let LockWaits { new, waiting, ends } = &mut self.lock_waits;
         for (call, need) in new.drain(..) {
             let id = locks.acquire_for_transaction(cx, &call.transaction, need);
-            let may_time_out = unless_mutant!(AttemptOutwaitsTimeout, matches!(call.caller, Caller::Peer(..)), false);
-            if may_time_out {
-                due_ms.insert(id, cx.now.monotonic_ms + PATIENCE_MS);
-            }
-            waiting.insert(id, PendingCall { lock: CallLock::Claimed(id), ..call });
+            let end_ms = patience_ms(&call).map(|patience_ms| cx.now.monotonic_ms + patience_ms);
+            ends.extend(end_ms.map(|end_ms| (end_ms, id)));
+            waiting.insert(id, (PendingCall { lock: CallLock::Claimed(id), ..call }, end_ms));
         }
     }
 
     pub fn on_granted(&mut self, cx: &mut Cx<'_>, replica: &Replica, requests: &mut Requests, id: LockId) {
-        self.lock_waits.due_ms.remove(&id);
-        let Some(mut call) = self.lock_waits.waiting.remove(&id) else { return };
+        let Some(mut call) = self.lock_waits.remove(id) else { return };
         if let Caller::Peer(..) = call.caller {
             self.propose(cx, replica, call);
             return;
@@ -68,23 +78,44 @@ impl Transactions {
         self.route(cx, replica, requests, call, None);
     }
 
-    /// Returns the overdue transactions to their senders.
+    /// Refuses the overdue appends, and returns the other overdue transactions to their senders.
     pub(super) fn end_long_waits(&mut self, cx: &mut Cx<'_>) {
-        while self.lock_waits.next_wake().is_some_and(|due_ms| due_ms <= cx.now.monotonic_ms)
-            && let Some((lock, _)) = self.lock_waits.due_ms.pop_first()
-            && let Some(call) = self.lock_waits.waiting.remove(&lock)
-            && let Caller::Peer(to, id) = self.in_flight.close_call(cx, call)
+        while let Some(&(end_ms, lock)) = self.lock_waits.ends.first()
+            && end_ms <= cx.now.monotonic_ms
+            && let Some(call) = self.lock_waits.remove(lock)
         {
-            cx.send_consensus([to], ConsensusMessage::Contended { id });
+            if is_first_append(&call) {
+                self.in_flight.reply(cx, call, Ok(head_has_moved()));
+            } else if let Caller::Peer(to, id) = self.in_flight.close_call(cx, call) {
+                cx.send_consensus([to], ConsensusMessage::Contended { id });
+            }
         }
     }
 
     /// Ends all waits after a very long pause. A write that started now would replace those of the meantime.
     pub fn cancel_waiting(&mut self, cx: &mut Cx<'_>) {
-        self.lock_waits.due_ms.clear();
-        for call in std::mem::take(&mut self.lock_waits.waiting).into_values() {
+        self.lock_waits.ends.clear();
+        for (call, _) in std::mem::take(&mut self.lock_waits.waiting).into_values() {
             let failure = Failure::new(FailureKind::Unknown, "the command was cancelled. It may or may not take effect");
             self.in_flight.reply(cx, call, Err(failure));
         }
     }
+}
+
+/// `None` if the call waits for as long as it takes.
+fn patience_ms(call: &PendingCall) -> Option<u64> {
+    if is_first_append(call) {
+        return Some(APPEND_PATIENCE_MS);
+    }
+    unless_mutant!(AttemptOutwaitsTimeout, matches!(call.caller, Caller::Peer(..)), false).then_some(PATIENCE_MS)
+}
+
+/// False for a retry, which only a round can refuse: its first attempt may have been written.
+fn is_first_append(call: &PendingCall) -> bool {
+    mutant!(StaleAppendQueues, return false);
+    call.transaction.as_append().is_some() && !call.is_retry()
+}
+
+fn head_has_moved() -> TransactionOutcome {
+    TransactionOutcome { results: vec![KeyResult::default()], failed_condition: Some(0), fencing_token: 0, is_abridged: false }
 }

@@ -5,6 +5,7 @@
 use super::Transactions;
 use super::admit::{check_proposer, describe_missing, has_quorum, no_quorum};
 use super::in_flight::unknown_outcome;
+use super::rounds::TAKEOVER_MS;
 use crate::broken::{mutant, unless_mutant};
 use crate::message::{Failure, FailureKind, OperationId};
 use crate::peer::cluster::health::Purpose;
@@ -44,6 +45,7 @@ impl Transactions {
 
         while cx.now.monotonic_ms < call.deadline_ms
             && let Some(owner) = cx.health().best_owner(partition, Purpose::Transaction, |owner| !call.tried.contains(&owner))
+            && !would_preempt_in_vain(cx, &call, owner)
         {
             if let CallLock::Needed(need) = call.lock
                 && (owner == cluster.me() || call.ticket.is_none())
@@ -96,6 +98,16 @@ impl Transactions {
             (Ok(()), _) => self.schedule.get_or_create(partition, replica.store()).push(call),
         }
     }
+}
+
+/// True if the call has timed out at a proposer that is still preferred, and `next` has no time left to take over. Their duel would
+/// hold up the other calls of a partition that is slow already.
+fn would_preempt_in_vain(cx: &Cx<'_>, call: &PendingCall, next: MemberId) -> bool {
+    mutant!(TimeoutStartsDuel, return false);
+    let now_ms = cx.now.monotonic_ms;
+    now_ms >= call.attempt_end_ms
+        && now_ms + TAKEOVER_MS > call.deadline_ms
+        && cx.health().best_owner(call.partition(cx.cluster), Purpose::Transaction, |_| true) != Some(next)
 }
 
 /// True if a client of this peer has given up a write that no proposer can have run. A retry goes on, because its receipt is what

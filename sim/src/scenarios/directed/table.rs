@@ -61,6 +61,7 @@ pub const DIRECTED: &[Directed] = &[
         detects: &[Rule::ContentionForgotten, Rule::WorkingHolderPassedOver],
     },
     Directed { name: "writers get no notices", run: fairness::turns_without_notices, detects: &[Rule::MissedEntryForgotten] },
+    Directed { name: "a writer joins two that take turns", run: fairness::writer_joins_turns, detects: &[Rule::StaleAppendQueues] },
     Directed { name: "a holder reloads its database", run: serial::holder_reloads, detects: &[Rule::ReloadKeepsTurn] },
     Directed { name: "a working holder fails", run: fairness::working_holder_fails, detects: &[] },
     Directed {
@@ -548,6 +549,7 @@ pub const DIRECTED: &[Directed] = &[
         run: transactions::chosen_and_preempted,
         detects: &[Rule::PreemptedRerun],
     },
+    Directed { name: "a proposer times out", run: transactions::proposer_times_out, detects: &[Rule::TimeoutStartsDuel] },
     Directed { name: "a proposer has missed a commit", run: transactions::stale_proposer, detects: &[Rule::RoundReadsLocally] },
     Directed {
         name: "a stale proposer reaches only an owner that lost its disk",
@@ -632,6 +634,11 @@ pub const DIRECTED: &[Directed] = &[
         name: "an abort races with a completion",
         run: s3::abort_races_with_completion,
         detects: &[Rule::CompletedAfterAbort],
+    },
+    Directed {
+        name: "a repeated completion outlasts its parts",
+        run: s3::completion_outlasts_its_parts,
+        detects: &[Rule::RepeatedCompletionNeedsParts],
     },
     Directed {
         name: "parts are replaced and left out",

@@ -16,6 +16,8 @@ use std::time::Duration;
 const CONTENTION_PERIOD: Duration = Duration::from_secs(1);
 /// This many turns begin with a peek, after the copy has lacked an entry of which no notice has told.
 const WARY_TURNS: u32 = 16;
+/// So does a turn that has been awaited for this long, beside which a peek costs little.
+const LONG_WAIT: Duration = Duration::from_millis(50);
 
 #[derive(Default)]
 pub(super) struct Contention {
@@ -46,10 +48,10 @@ impl Contention {
     }
 
     /// True if the turn that begins must check its copy first. It could otherwise be lost, and the next one is far away.
-    pub fn begin_wary_turn(&mut self) -> bool {
+    pub fn begin_wary_turn(&mut self, waited: Duration) -> bool {
         let is_wary = self.wary_turns > 0;
         self.wary_turns -= u32::from(is_wary);
-        is_wary
+        is_wary || waited > LONG_WAIT
     }
 
     /// Waits while another writer advances the record that is unfinished in the copy. Returns true if the head has moved.

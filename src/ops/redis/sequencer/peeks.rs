@@ -82,6 +82,11 @@ impl<'a> Peeks<'a> {
         self.transaction_time = duration;
     }
 
+    /// Notes that the sequencer has got the lock. Earlier holders have sent their notices before they released it.
+    pub fn expect_no_notice(&mut self) {
+        self.transaction_time = Duration::ZERO;
+    }
+
     /// Makes the sequencer's round wait for the next peek to leave.
     pub fn await_next(&mut self) {
         self.unsent().is_awaited = true;

@@ -35,7 +35,7 @@ use std::ops::ControlFlow::{self, Break, Continue};
 const BACKOFF_MS_MIN: u64 = 4;
 const BACKOFF_MS_MAX: u64 = 1_024;
 /// How long a preempted proposer leaves to its successor, unless that is ready sooner: three round trips between distant sites.
-const TAKEOVER_MS: u64 = 2 * CHECK_MS;
+pub(super) const TAKEOVER_MS: u64 = 2 * CHECK_MS;
 const MOVED: &str = "the key has moved to other owners";
 /// A round deletes what has expired, so after startup it waits until gossip has compared the clocks, checking at this interval.
 const CLOCK_POLL_MS: u64 = 20;

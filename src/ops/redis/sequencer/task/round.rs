@@ -59,27 +59,13 @@ impl<B: RedisBackend> Sequencer<'_, B> {
         }
 
         let mut discarded_bytes = 0;
+        let mut lost_at = None;
         for attempt in 0..RESP_EXEC_ATTEMPTS_MAX {
             // The lock only prevents wasted work. Each attempt reacquires it, since a holder is not told when it loses it.
             let mut lock = None;
             if attempt > 0 || (self.contention.is_expected(self.env.runtime().monotonic()) && self.may_write()) {
-                let position = self.copy.position();
-                lock = Some(self.await_beside_reads(lock_head(&self.env), None).await);
-                mutant!(LoserRunsUnlocked, drop(lock.take()));
-                if attempt > 0 {
-                    self.copy.mark_behind();
-                } else if self.contention.begin_wary_turn() && !self.copy.is_behind() {
-                    self.await_peek().await?;
-                    if self.copy.is_behind() {
-                        self.contention.on_missed_entry();
-                    }
-                }
-                self.read_mail();
+                lock = self.take_turn(attempt, lost_at).await?;
                 is_current = false;
-
-                if self.copy.is_behind() || self.copy.position() != position {
-                    self.contention.on_rival(self.env.runtime().monotonic());
-                }
             }
 
             let scope = if attempt > 0 || self.may_write() { Scope::WithUpkeep } else { Scope::Requests };
@@ -93,6 +79,7 @@ impl<B: RedisBackend> Sequencer<'_, B> {
             let bytes: usize = batch.record.effects.iter().map(Effect::bytes).sum();
             self.waiters.suspend_timeouts(batch.results.served.keys().copied());
             let had_turn = lock.is_some();
+            lost_at = Some(self.copy.position());
             let result = self.commit(batch, &mut lock).await;
             self.waiters.resume_timeouts();
             if result? == Attempt::Done {
@@ -111,6 +98,32 @@ impl<B: RedisBackend> Sequencer<'_, B> {
         }
 
         Err(Failure::new(FailureKind::Overloaded, "other peers kept writing first; nothing was written"))
+    }
+
+    /// Waits for the lock, and checks the copy if that is in doubt. `lost_at` is the position at which the last attempt has run.
+    async fn take_turn(&mut self, attempt: u32, lost_at: Option<u64>) -> Result<Option<Locked<B>>, Failure> {
+        let runtime = self.env.runtime();
+        let position = self.copy.position();
+        let asked_at = runtime.monotonic();
+        let mut lock = Some(self.await_beside_reads(lock_head(&self.env), None).await);
+        mutant!(LoserRunsUnlocked, drop(lock.take()));
+
+        // Unless a notice has brought the entry to which the batch has lost, only a catch-up can tell why.
+        if attempt > 1 || lost_at == Some(self.copy.position()) {
+            self.copy.mark_behind();
+        } else if (self.contention.begin_wary_turn(runtime.monotonic() - asked_at) || attempt > 0) && !self.copy.is_behind() {
+            self.peeks.expect_no_notice();
+            self.await_peek().await?;
+            if self.copy.is_behind() {
+                self.contention.on_missed_entry();
+            }
+        }
+        self.read_mail();
+
+        if self.copy.is_behind() || self.copy.position() != position {
+            self.contention.on_rival(runtime.monotonic());
+        }
+        Ok(lock)
     }
 
     fn may_write(&self) -> bool {
