@@ -61,6 +61,7 @@ impl SendQueues for Driver {
         match message {
             PeerMessage::Forwarding(reply) if matches!(reply.body, ForwardBody::Reply(_)) => self.end_forwarded_read(to, reply.id),
             PeerMessage::Fetched(fetched) => self.end_forwarded_read(to, fetched.operation),
+            PeerMessage::Agreed(agreed) => self.end_forwarded_read(to, agreed.operation),
             _ => {}
         }
     }
