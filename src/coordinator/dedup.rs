@@ -176,7 +176,7 @@ impl DedupTable {
         }
     }
 
-    /// Records that a write was forwarded to another owner to coordinate.
+    /// Records which owner coordinates a write: the one to which it was forwarded, or this peer before the write has started.
     pub fn record_forward(&mut self, monotonic_ms: u64, retry: &Retry, to: Attempt) {
         let write = RetryKey { session: retry.session, number: retry.number };
         self.forwarded.insert(write, ForwardedWrite { to, is_pinned: false });

@@ -128,6 +128,9 @@ impl Requests {
             Some((retry, id)) => self.dedup_lookup(cx, replica, retry, id)?,
             None => None,
         };
+        if let Some(retry) = write.retry.filter(|_| first_attempt.is_none()) {
+            self.claim_early_retry(cx, &retry);
+        }
         if first_attempt.is_none() {
             cx.cluster.check_links()?;
             check_memory(cx.cluster, replica, partition, &write.key, write.expiry, &intent)?;

@@ -87,10 +87,21 @@ impl Requests {
         };
 
         // This peer was rebuilt or is no longer an owner since the first attempt, and any other would apply the write again.
-        if assignment != Assignment::Here && first.is_some_and(|first| first.member == cluster.me()) {
+        // The same holds for a first attempt whose retry waits here.
+        let recorded = || arrival.retry().and_then(|retry| self.dedup.forwarded_to(retry.session, retry.number));
+        if assignment != Assignment::Here && first.or_else(recorded).is_some_and(|first| first.member == cluster.me()) {
             return Err(cannot_coordinate_retry(cluster));
         }
         Ok(assignment)
+    }
+
+    /// Makes this peer the only coordinator of a write whose retry has overtaken its first attempt. The retry may wait for a read
+    /// before it enters the dedup table.
+    #[inline]
+    pub(super) fn claim_early_retry(&mut self, cx: &Cx<'_>, retry: &Retry) {
+        if let Some(first) = retry.first.filter(|first| first.member == cx.cluster.me()) {
+            self.dedup.record_forward(cx.now.monotonic_ms, retry, first);
+        }
     }
 
     /// True if this peer has already started the write, as an owner or a fallback node.

@@ -1,5 +1,5 @@
 use super::*;
-use crate::message::{Attempt, FailureKind};
+use crate::message::{Attempt, Change, FailureKind};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
@@ -50,6 +50,25 @@ fn write_forwarded_by_a_full_owner_is_deduplicated_through_any_peer() {
             assert_eq!(written(cluster.request(node, write_one(first))).dots, dots, "at {node}, full: {is_full}");
         }
     }
+}
+
+#[test]
+fn first_attempt_is_not_forwarded_while_its_retry_waits_for_a_read() {
+    let mut cluster = TestCluster::new(3);
+    let owner = cluster.owners("k")[0];
+    cluster.put(owner, "k", r#"{"a":1}"#, &NONE);
+    let patch = |first| {
+        let Request::Write(write) = write_one(first) else { unreachable!() };
+        Request::Write(PlainWrite { change: Change::Set { path: "b".into(), json: "2".into() }, ..write })
+    };
+
+    cluster.filter = Box::new(|_, message| !matches!(message, PeerMessage::Fetch(_) | PeerMessage::Confirm(_)));
+    let retry = cluster.begin(owner, patch(Some(attempt(&cluster, owner))));
+    fill(&mut cluster, owner);
+    assert!(!cluster.replies.contains_key(&retry), "the retry waits for its read");
+
+    cluster.filter = Box::new(|_, _| true);
+    assert_eq!(failed(cluster.request(owner, patch(None))).kind, FailureKind::Unknown);
 }
 
 #[test]
