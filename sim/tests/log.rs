@@ -80,6 +80,19 @@ fn all_records_are_recovered_across_segments_and_restarts() {
 }
 
 #[test]
+fn a_backlog_of_many_segments_takes_few_syncs() {
+    let disk = SimDisk::new();
+    let mut log = open_at(&disk, 0).0.log;
+    for number in 0..1_000u32 {
+        log.append(&entry(&number.to_be_bytes(), &[7; 1_000])).expect("the record fits");
+    }
+
+    let (_, syncs) = run_disk_jobs(&disk, &mut log, true);
+    assert!(syncs <= 8, "{syncs}");
+    assert_eq!(open_at(&disk, 0).1.len(), 1_000);
+}
+
+#[test]
 fn a_clean_stop_applies_only_to_its_own_generation() {
     let disk = SimDisk::new();
     let (mut opened, _) = open_at(&disk, 0);

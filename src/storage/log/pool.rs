@@ -162,7 +162,7 @@ impl SegmentPool {
         number
     }
 
-    /// Activates the next segment at LSN `first`. If none is planned, plans one that fits a record of `bytes`.
+    /// Activates the next segment at LSN `first`. If none is planned, plans one that fits `bytes` of records.
     pub fn activate_next(&mut self, first: Lsn, bytes: usize) -> SegmentInfo {
         if self.upcoming.is_empty() {
             self.plan(bytes);
@@ -172,7 +172,7 @@ impl SegmentPool {
         next
     }
 
-    /// Plans a segment of twice the previous size, up to the limit, or larger if a record of `bytes` needs it.
+    /// Plans a segment of twice the previous size, up to the limit, or larger if `bytes` of records need it.
     fn plan(&mut self, bytes: usize) {
         let (id, size) = self.next;
         let needed = (HEADER_BYTES + (2 * MARK_BYTES + bytes) as u64).next_power_of_two();
@@ -185,14 +185,15 @@ impl SegmentPool {
         self.to_prepare.push_back(segment);
     }
 
-    /// The next prepare job, if due: one at a time, and once a second on a full disk. `is_half_full` refers to the active segment.
-    pub fn take_prepare(&mut self, monotonic_ms: u64, wall_ms: u64, is_half_full: bool) -> Option<PrepareSegment> {
+    /// The next prepare job, if due: one at a time, and once a second on a full disk. `next_bytes` is what the segment after the
+    /// active one must fit, once it is time to plan that.
+    pub fn take_prepare(&mut self, monotonic_ms: u64, wall_ms: u64, next_bytes: Option<usize>) -> Option<PrepareSegment> {
         if self.preparing.is_some() || self.full_until.is_some_and(|until| monotonic_ms < until) {
             return None;
         }
 
-        if is_half_full && self.upcoming.is_empty() {
-            self.plan(0);
+        if let Some(bytes) = next_bytes.filter(|_| self.upcoming.is_empty()) {
+            self.plan(bytes);
         }
 
         self.issued_ms = monotonic_ms;

@@ -13,7 +13,7 @@ use super::record::Record;
 use super::segment::{HEADER_BYTES, SegmentInfo};
 use super::tail::TailCache;
 use crate::broken::unless_mutant;
-use crate::limits::{RECORD_BYTES_MAX, SCRUB_STEP_BYTES};
+use crate::limits::{RECORD_BYTES_MAX, SCRUB_STEP_BYTES, SEGMENT_BYTES_MAX};
 use crate::message::Lsn;
 use crate::storage::io::disk::DiskError;
 use crate::vclock::Generation;
@@ -198,7 +198,7 @@ impl Log {
 
         let moved = chunk.bytes.split_off(begin);
         while self.remaining() < (2 * MARK_BYTES + bytes) as u64 {
-            self.seal(bytes);
+            self.seal(bytes.max(self.backlog_bytes()));
         }
 
         let chunk = self.open_chunk();
@@ -273,7 +273,12 @@ impl Log {
             return None;
         }
         let is_half_full = self.offset > self.current.size / 2 && self.stop == Stop::Running;
-        self.pool.take_prepare(monotonic_ms, wall_ms, is_half_full)
+        self.pool.take_prepare(monotonic_ms, wall_ms, is_half_full.then(|| self.backlog_bytes()))
+    }
+
+    /// What the next segment should fit. Each sync writes at most one segment, so a slow disk would never catch up in small ones.
+    fn backlog_bytes(&self) -> usize {
+        if self.is_full() { 0 } else { self.pending_bytes.min(SEGMENT_BYTES_MAX as usize / 2) }
     }
 
     /// The segments from `first` up to the active one, in order, each with the last LSN it may contain. Includes never-used
