@@ -5,7 +5,7 @@ use crate::base::concurrent::for_each_concurrent;
 use crate::broken::mutant;
 use crate::message::journal_key::JournalKey;
 use crate::message::{Failure, FailureKind, Quorum};
-use crate::ops::Backend;
+use crate::ops::{Backend, Runtime};
 use crate::serial::{Catalog, Effect, FormatError, Head, Replay, Snapshot};
 use bytes::Bytes;
 use std::collections::BTreeMap;
@@ -14,6 +14,10 @@ use std::sync::atomic::Ordering;
 
 /// The size of the reads that run together.
 const READ_BYTES: u64 = 1 << 20;
+/// All peers may catch up at once, and from the same owner. So a reader asks for more than the least number of keys only if its
+/// round trips are so long that it would fall below this rate, which outruns the writers.
+const READ_KEYS_PER_MS: u64 = 2;
+const READ_KEYS_MIN: u64 = 32;
 const READ_KEYS_MAX: u64 = 128;
 /// A load starts over if a newer snapshot has replaced the one that it reads.
 const LOADS_MAX: usize = 4;
@@ -190,10 +194,17 @@ impl<B: Backend> Journal<'_, B> {
         observe: &mut Observer<'_>,
     ) -> Result<(), ReplayError> {
         let average_bytes = bytes / numbers.end.saturating_sub(numbers.start).max(1);
-        let count = (READ_BYTES / average_bytes.max(1)).clamp(1, READ_KEYS_MAX) as usize;
+        let runtime = self.backend.runtime();
+        let mut round_trip_ms = 0;
 
         while !numbers.is_empty() {
-            for fragment in self.read_fragments(numbers.clone().take(count).map(key_of), Quorum::Default).await? {
+            let keys_max = (READ_KEYS_PER_MS * round_trip_ms).clamp(READ_KEYS_MIN, READ_KEYS_MAX);
+            let count = (READ_BYTES / average_bytes.max(1)).clamp(1, keys_max) as usize;
+            let began = runtime.monotonic();
+            let fragments = self.read_fragments(numbers.clone().take(count).map(key_of), Quorum::Default).await?;
+            round_trip_ms = (runtime.monotonic() - began).as_millis() as u64;
+
+            for fragment in fragments {
                 numbers.start += 1;
                 mutant!(
                     MissingEntrySkipped,
