@@ -20,7 +20,7 @@ use crate::message::{FetchMode, Lsn, OperationId, Part, Reply, Request, Transact
 use crate::peer::cluster::Cluster;
 use crate::peer::env::Cx;
 use crate::peer::replica::Replica;
-use crate::peer::{Call, PeerMessage};
+use crate::peer::{Call, PeerMessage, outgoing};
 use crate::ring::{MemberId, PartitionId};
 use crate::storage::LookupHint;
 use crate::vclock::sorted::RankQuery;
@@ -60,8 +60,7 @@ impl LargeReplies {
         self.0.retain(|_, earlier| cx.now.monotonic_ms < earlier.until_ms);
         self.0.insert(from, LargeReply { cost, until_ms: cx.now.monotonic_ms + SILENCE_MS });
 
-        let bytes_max = replica.store().memory().bytes_max / FORWARDED_REPLY_SHARE;
-        !cx.outgoing.groups.reserve(part, REPLY_BYTES_PER_COST * cost as usize, bytes_max) && leave_out(cx, to, forwarding, cost)
+        !reserve_reply(cx, replica, part, cost as usize) && leave_out(cx, to, forwarding, cost)
     }
 
     /// The likely cost of a late read, if its owner is still sending the large values of earlier ones.
@@ -69,6 +68,12 @@ impl LargeReplies {
         let mut latest = forwarding.waits_for().filter_map(|(owner, _)| self.0.get(&owner));
         latest.find(|reply| cx.now.monotonic_ms < reply.until_ms).map(|reply| reply.cost)
     }
+}
+
+/// Counts a reply of this cost while it waits for the rest of its call. False if too many do so already.
+pub(super) fn reserve_reply(cx: &mut Cx<'_>, replica: &Replica, part: outgoing::Part, cost: usize) -> bool {
+    let bytes_max = replica.store().memory().bytes_max / FORWARDED_REPLY_SHARE;
+    cx.outgoing.groups.reserve(part, REPLY_BYTES_PER_COST * cost, bytes_max)
 }
 
 /// Tells the caller to repeat a forwarded read as a large one. False unless it is one of several reads of a call.

@@ -19,12 +19,12 @@ pub(super) use hashes::PartitionHashes;
 use super::Requests;
 use super::admit::{deadline, read_params};
 use super::hedge::{HEDGE_RETRY_MS, probe_slow_owners};
-use super::large_read::{cost_of_value, is_large};
+use super::large_read::{cost_of_value, is_large, reserve_reply};
 use super::local_read::reply_from_local;
 use super::operation::{ReadParams, ReplyTo, send_reply};
 use crate::broken::unless_mutant;
 use crate::coordinator::{Merged, Responsiveness, Target as ReadTarget, read_reply};
-use crate::limits::{FORWARDED_REPLY_SHARE, REPLY_BYTES_PER_COST, VALUE_QUERIES_MAX};
+use crate::limits::VALUE_QUERIES_MAX;
 use crate::message::values::{BriefReply, QueryResult, ValueAnswer, ValueMessage};
 use crate::message::{Confirmed, Lsn, OperationId, PlainRead};
 use crate::peer::cluster::health::Criterion;
@@ -328,7 +328,7 @@ impl Requests {
             let unserved = if read.needs_replica() {
                 self.finish_local(cx, replica, read, lookups.next().unwrap_or_default())
             } else {
-                finish_from_entry(cx, read)
+                finish_from_entry(cx, replica, read)
             };
             failed.extend(unserved);
         }
@@ -457,8 +457,7 @@ impl Requests {
 #[inline]
 fn is_left_out(cx: &mut Cx<'_>, replica: &Replica, to: Part, partition: PartitionId, key: &[u8], lookup: LookupHint) -> bool {
     let Some(cost) = cost_of_value(replica, partition, key, lookup) else { return false };
-    let bytes_max = replica.store().memory().bytes_max / FORWARDED_REPLY_SHARE;
-    !cx.outgoing.groups.is_alone(to) && (is_large(&cost) || !cx.outgoing.groups.reserve(to, REPLY_BYTES_PER_COST * cost, bytes_max))
+    !cx.outgoing.groups.is_alone(to) && (is_large(&cost) || !reserve_reply(cx, replica, to, cost))
 }
 
 fn majority(cx: &Cx<'_>, partition: PartitionId) -> usize {
@@ -467,7 +466,7 @@ fn majority(cx: &Cx<'_>, partition: PartitionId) -> usize {
 
 /// Serves a read from the entry on which the owners agree. Returns the read if the entry cannot be decoded.
 #[inline]
-fn finish_from_entry(cx: &mut Cx<'_>, mut read: Read) -> Option<Read> {
+fn finish_from_entry(cx: &mut Cx<'_>, replica: &Replica, mut read: Read) -> Option<Read> {
     let Reader::Value { to, .. } = read.reader else { return Some(read) };
     let Some(ValueAnswer { hash, entry }) = read.agreed.take() else { return Some(read) };
     let reply = match live_bytes(entry, cx.now.wall_ms) {
@@ -481,7 +480,12 @@ fn finish_from_entry(cx: &mut Cx<'_>, mut read: Read) -> Option<Read> {
         }
     };
 
-    cx.stats.counts_mut().gets += 1;
-    cx.outgoing.groups.reply(to, reply, Lsn(0), cx.outbox);
+    let is_unfit = |cost: &u32| !cx.outgoing.groups.is_alone(to) && !reserve_reply(cx, replica, to, *cost as usize);
+    if let cost @ Some(_) = reply.reserved_cost().filter(is_unfit) {
+        cx.outgoing.groups.reply(to, BriefReply::Large { key: read.reader.key().clone(), cost }, Lsn(0), cx.outbox);
+    } else {
+        cx.stats.counts_mut().gets += 1;
+        cx.outgoing.groups.reply(to, reply, Lsn(0), cx.outbox);
+    }
     None
 }

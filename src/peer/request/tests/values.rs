@@ -72,6 +72,20 @@ fn reads_at_any_peer_take_one_message_for_each_owner_and_none_between_owners() {
 }
 
 #[test]
+fn values_of_medium_size_are_left_out_without_room_wherever_they_come_from() {
+    let (mut cluster, keys) = (TestCluster::new(5), keys(12));
+    let id = begin_writes(&mut cluster, 0, &keys, |_| vec![b'x'; 20_000].into(), 0);
+    finish_writes(&mut cluster, id);
+
+    for is_crowded in [true, false] {
+        cluster.peer_mut(0).set_crowded_replies(is_crowded);
+        let replies = read(&mut cluster, 0, &keys);
+        let left_out = replies.iter().filter(|reply| matches!(reply, BriefReply::Large { .. })).count();
+        assert_eq!(left_out, if is_crowded { keys.len() } else { 0 });
+    }
+}
+
+#[test]
 fn owner_compares_keys_until_their_partition_is_idle() {
     let (mut cluster, keys) = (TestCluster::new(3), keys(1));
     write(&mut cluster, 0, &keys);
