@@ -1031,6 +1031,16 @@ rules! {
     MissedEntryForgotten("missed_entry_forgotten", "ops", Gate),
     /// An append waits for the turns of all other writers, only to find the head moved.
     StaleAppendQueues("stale_append_queues", "peer", Gate),
+    /// A former proposer keeps competing if its own register tells it of the successor, before any other owner does.
+    OwnRefusalIsNoPreemption("own_refusal_is_no_preemption", "peer", Gate),
+    /// Beside a cut link, the writers of a journal queue at its first owner, and again at the bridge.
+    TurnsQueueTwice("turns_queue_twice", "peer", Gate),
+    /// A record of several entries that has waited for the lock, and found the head moved, waits for it again.
+    LongRecordQueuesTwice("long_record_queues_twice", "ops", Gate),
+    /// A compactor sends its transactions beside the turns of the writers, each of which then waits for them.
+    CompactorSkipsTurns("compactor_skips_turns", "ops", Gate),
+    /// Without hedging, a read waits for a silent owner until its timeout.
+    ReadAwaitsSilentOwner("read_awaits_silent_owner", "peer", Gate),
     /// A driver sends messages and responses without waiting for the WAL.
     EffectReleasedEarly("effect_released_early", "link", Gate),
     /// While a replica reads a cold key for one round, it holds back its responses to the rounds of all partitions.

@@ -28,7 +28,11 @@ enum Port {
 }
 
 fn start_owners(seed: u64, print_trace: bool, port: Port) -> (World, [usize; 3]) {
-    let mut plan = Plan { redis: Some(RedisPlan::default()), ..transactions::plan(seed, 3) };
+    start_with(transactions::plan(seed, 3), print_trace, port)
+}
+
+fn start_with(mut plan: Plan, print_trace: bool, port: Port) -> (World, [usize; 3]) {
+    plan.redis = Some(RedisPlan::default());
     // On faster links, the busy clients would send thousands of commands.
     plan.network.delay_min = 1_000;
     plan.network.delay_max = 2_000;
@@ -147,8 +151,8 @@ pub(super) fn turns_without_notices(seed: u64, print_trace: bool) -> Vec<Violati
     finish(world)
 }
 
-/// Two peers take long turns. The third has been idle, so its first append has no lock.
-pub(super) fn writer_joins_turns(seed: u64, print_trace: bool) -> Vec<Violation> {
+/// Two peers take long turns. The third has been idle, so it runs its command without the lock.
+fn join_turns(seed: u64, print_trace: bool, command: String) -> Vec<Violation> {
     let (mut world, mut peers) = start_owners(seed, print_trace, Port::Serial);
     peers.rotate_left(seed as usize % 3);
     let [idle, busy @ ..] = peers;
@@ -156,13 +160,44 @@ pub(super) fn writer_joins_turns(seed: u64, print_trace: bool) -> Vec<Violation>
     wait(&mut world, 2 * SECOND);
 
     let earlier = world.turns.runs.len();
-    expect_increment(&mut world, Port::Serial, idle, 2 * SECOND);
+    let reply = send(&mut world, Port::Serial, idle, command);
+    let reply = world.join(reply);
+    expect(&mut world, "fairness", matches!(reply, Some(Response::Integer(_))), &format!("a command has replied {reply:?}"));
     let runs = world.turns.runs[earlier..].iter().filter(|run| run.during.end < world.time).count();
     expect(&mut world, "fairness", runs <= 2, &format!("a command has waited for {runs} turns of two other peers"));
 
     for client in clients {
         world.join(client);
     }
+    finish(world)
+}
+
+pub(super) fn writer_joins_turns(seed: u64, print_trace: bool) -> Vec<Violation> {
+    join_turns(seed, print_trace, format!("INCR {KEY}"))
+}
+
+pub(super) fn long_record_joins_turns(seed: u64, print_trace: bool) -> Vec<Violation> {
+    join_turns(seed, print_trace, format!("APPEND text {}", "x".repeat(1_000)))
+}
+
+/// A snapshot is being written when c begins a long batch.
+pub(super) fn snapshot_meets_a_turn(seed: u64, print_trace: bool) -> Vec<Violation> {
+    let (mut world, [a, b, c]) = start_owners(seed, print_trace, Port::Serial);
+    let batches = |world: &World| world.nodes[a].peer.as_ref().expect("the peer is up").transaction_stats().batches;
+    let filled = send(&mut world, Port::Serial, b, format!("SET text {}", "x".repeat(16_000)));
+    world.join(filled);
+    world.slow_down(a, Slowdown::Disk(15_000));
+
+    lose_a_race(&mut world, c, b);
+    let long = send(&mut world, Port::Serial, c, long_increment(KEY, 0, SECOND));
+    wait(&mut world, SECOND / 3);
+    let before = batches(&world);
+    wait(&mut world, SECOND / 2);
+    let during = batches(&world) - before;
+    expect(&mut world, "fairness", during == 0, &format!("the compactor has run {during} rounds in the turn of a writer"));
+
+    world.join(long);
+    world.speed_up(a);
     finish(world)
 }
 
@@ -231,7 +266,9 @@ fn write_across_a_cut(seed: u64, print_trace: bool, port: Port) -> Vec<Violation
     wait(&mut world, 3 * SECOND);
 
     let counts = owners.map(|owner| world.turns.commands[unsettled..].iter().filter(|command| command.peer == owner).count());
-    let is_fair = counts.iter().all(|count| 6 * count > counts.iter().sum::<usize>());
+    // The peers of a serial database take turns.
+    let parts = if let Port::Serial = port { 3.5 } else { 6.0 };
+    let is_fair = counts.iter().all(|count| parts * *count as f64 > counts.iter().sum::<usize>() as f64);
     expect(&mut world, "fairness", is_fair, &format!("the peers have served {counts:?} commands"));
 
     world.network.heal();
@@ -248,6 +285,52 @@ pub(super) fn busy_database_across_a_cut(seed: u64, print_trace: bool) -> Vec<Vi
 
 pub(super) fn busy_partition_across_a_cut(seed: u64, print_trace: bool) -> Vec<Violation> {
     write_across_a_cut(seed, print_trace, Port::Sharded)
+}
+
+/// The bridge b has a slow disk, so a finds each of its prepares in its own register before b can reject anything.
+pub(super) fn slow_bridge_takes_over(seed: u64, print_trace: bool) -> Vec<Violation> {
+    let (mut world, owners @ [a, b, c]) = start_owners(seed, print_trace, Port::Sharded);
+    let clients =
+        owners.map(|owner| keep_sending(&mut world, Port::Sharded, owner, format!("HINCRBY {KEY}{owner} f 1"), 4 * SECOND));
+    let prepares = |world: &World| world.nodes[a].peer.as_ref().expect("the peer is up").transaction_stats().prepares;
+    wait(&mut world, MOMENT);
+
+    world.slow_down(b, Slowdown::Disk(100_000));
+    sever(&mut world, a, c);
+    wait(&mut world, SECOND / 2);
+    let before = prepares(&world);
+    for client in clients {
+        world.join(client);
+    }
+    let count = prepares(&world) - before;
+    expect(&mut world, "fairness", count <= 1, &format!("the former proposer has competed {count} times"));
+
+    world.speed_up(b);
+    world.network.heal();
+    finish(world)
+}
+
+/// Reads are not hedged. The first owner falls silent for another owner, and for a peer that forwards its reads.
+pub(super) fn unhedged_reads_meet_a_cut(seed: u64, print_trace: bool) -> Vec<Violation> {
+    let mut plan = transactions::plan(seed, 4);
+    plan.tuning.hedges = false;
+    let (mut world, owners) = start_with(plan, print_trace, Port::Sharded);
+    let outsider = (0..4).find(|node| !owners.contains(node)).expect("one peer is no owner");
+    let readers = [outsider, owners[1]];
+
+    let began = world.time;
+    let clients = readers.map(|node| keep_sending(&mut world, Port::Sharded, node, format!("TTL {KEY}"), SECOND));
+    wait(&mut world, MOMENT);
+    for node in readers {
+        world.network.set_cut(owners[0], node, true);
+    }
+    for client in clients {
+        world.join(client);
+    }
+
+    world.check_turns(&(began..world.time));
+    world.network.heal();
+    finish(world)
 }
 
 /// The only bridge has stepped back. Its return waits for the locks that were held when the link was cut.

@@ -37,13 +37,13 @@ pub(crate) struct Compactor {
 
 impl Compactor {
     /// Does the work that is due. `copy` must have only committed entries. `damaged` is a snapshot that another peer cannot use.
-    /// `on_part` is that of [`Journal::upload`].
+    /// `next_turn` waits until the next transaction may run. It gets the memory that the rest of a snapshot pins, in bytes.
     pub async fn step(
         &mut self,
         journal: &Journal<'_, impl Backend>,
         copy: Replay,
         damaged: Option<Snapshot>,
-        on_part: impl AsyncFnMut(usize),
+        mut next_turn: impl AsyncFnMut(usize),
     ) -> Result<(), Failure> {
         let runtime = journal.backend.runtime();
 
@@ -53,7 +53,7 @@ impl Compactor {
             && damaged.is_none()
         {
             drop(copy);
-            journal.trim(*floor).await?;
+            journal.trim(*floor, next_turn).await?;
             self.trims.pop_front();
             return Ok(());
         }
@@ -72,6 +72,8 @@ impl Compactor {
         if damaged.is_none() && self.catalog.as_ref().is_some_and(|known| !is_due(&known.snapshot)) {
             return Ok(());
         }
+        // The catalog is read in the turn, since a swap that fails would take a round too.
+        next_turn(0).await;
         let mut catalog: Catalog = journal.read_for_swap(JournalKey::Catalog).await?;
         self.record(journal, &catalog);
 
@@ -88,8 +90,8 @@ impl Compactor {
             unless OlderSnapshotAdopted
         );
         debug_assert!(!copy.is_inside_record(), "a snapshot must not end inside a record");
-        mutant!(TrimBeforeSnapshot, journal.trim(Floor { entry: copy.position() + 1, part: 0 }).await?);
-        let Some(uploaded) = journal.upload(&mut catalog, copy.dataset, on_part).await? else { return Ok(()) };
+        mutant!(TrimBeforeSnapshot, journal.trim(Floor { entry: copy.position() + 1, part: 0 }, &mut next_turn).await?);
+        let Some(uploaded) = journal.upload(&mut catalog, copy.dataset, next_turn).await? else { return Ok(()) };
         let adopted = Catalog { snapshot: Snapshot { head: copy.head, ..uploaded }, upload: None, ..catalog };
         if journal.commit([journal.swap(JournalKey::Catalog, &catalog, &adopted)]).await? {
             self.record(journal, &adopted);
@@ -137,12 +139,12 @@ impl<B: Backend> Journal<'_, B> {
     }
 
     /// Writes the parts of a snapshot, over those of any unfinished one. The caller sets its head, and swaps it into `catalog`.
-    /// `None` if another upload has taken over. `on_part` gets the memory that the rest of the snapshot pins, in bytes.
+    /// `None` if another upload has taken over. `next_turn` runs after each part, as in [`Compactor::step`].
     pub(super) async fn upload(
         &self,
         catalog: &mut Catalog,
         dataset: Dataset,
-        mut on_part: impl AsyncFnMut(usize),
+        mut next_turn: impl AsyncFnMut(usize),
     ) -> Result<Option<Snapshot>, Failure> {
         // An earlier upload may have left more parts than its successor overwrote. They are trimmed if this one starts after them.
         let first = if catalog.upload.is_some() { catalog.snapshot.parts.end } else { catalog.first_unused_part() };
@@ -151,7 +153,6 @@ impl<B: Backend> Journal<'_, B> {
 
         let mut parts = dataset.into_parts(self.settings.fragment_bytes);
         while let Some(part) = parts.next() {
-            on_part(parts.pinned_bytes()).await;
             snapshot.bytes += part.len() as u64;
             let part_end = snapshot.parts.end.saturating_add(1);
             let next = Catalog {
@@ -167,13 +168,15 @@ impl<B: Backend> Journal<'_, B> {
 
             *catalog = next;
             snapshot.parts.end = part_end;
+            next_turn(parts.pinned_bytes()).await;
         }
         Ok(Some(snapshot))
     }
 
     /// Deletes the entries and parts below `target`. It leaves the rest to another peer that does the same.
-    async fn trim(&self, target: Floor) -> Result<(), Failure> {
+    async fn trim(&self, target: Floor, mut next_turn: impl AsyncFnMut(usize)) -> Result<(), Failure> {
         let entries = ((TRIM_BYTES / self.settings.fragment_bytes) as u64).clamp(1, TRIM_ENTRIES);
+        next_turn(0).await;
         let mut floor: Floor = self.read_for_swap(JournalKey::Floor).await?;
         while floor.entry < target.entry || floor.part < target.part {
             let next = Floor {
@@ -187,6 +190,7 @@ impl<B: Backend> Journal<'_, B> {
                 break;
             }
             floor = next;
+            next_turn(0).await;
         }
         Ok(())
     }

@@ -242,6 +242,10 @@ impl LatencyTracker {
         self.is_enabled
     }
 
+    pub fn is_hedging(&self) -> bool {
+        self.is_enabled
+    }
+
     /// Counts a hedge if it bypasses the budget or the budget allows it. Otherwise returns false.
     pub fn take_hedge(&mut self, bypasses_budget: bool) -> bool {
         let is_allowed = bypasses_budget || self.budget.take();

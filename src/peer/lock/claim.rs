@@ -5,6 +5,7 @@ use crate::limits::KEY_BYTES_MAX;
 use crate::membership::Phase;
 use crate::message::Request;
 use crate::message::heartbeat::Stage;
+use crate::message::journal_key::is_journal_head;
 use crate::message::lock::{LockMode, LockName};
 use crate::peer::Origin;
 use crate::peer::cluster::Cluster;
@@ -22,6 +23,10 @@ pub(super) struct Claim {
     pub names: SmallVec<LockName, 1>,
     pub mode: LockMode,
     pub partition: PartitionId,
+    /// True for the head of a journal, whose lock only gives each writer its turn.
+    pub is_for_turn: bool,
+    /// The [bridge](Health::bridge) among the servers, if there is one.
+    pub bridge: Option<MemberId>,
     /// Sorted by id, and asked one after the other, so that two claims cannot wait for each other.
     pub servers: SmallVec<MemberId, 2>,
     /// The servers whose loss leaves the claim ordered: a bridge, and those of the future layout alone before the switch of a ring
@@ -84,6 +89,8 @@ impl Claim {
             names,
             mode,
             partition,
+            is_for_turn: keys.first().is_some_and(|key| is_journal_head(key)),
+            bridge: None,
             servers: SmallVec::new(),
             optional_servers: Vec::new(),
             stages: 0,
@@ -130,8 +137,8 @@ impl Claim {
         }
 
         // The regular servers stay, since peers find the bridge at different times.
-        let bridge = unless_mutant!(LockIgnoresBridge, health.bridge(cluster.owners_of(self.partition)), None);
-        if let Some(bridge) = bridge
+        self.bridge = unless_mutant!(LockIgnoresBridge, health.bridge(cluster.owners_of(self.partition)), None);
+        if let Some(bridge) = self.bridge
             && !self.names.is_empty()
             && !self.servers.contains(&bridge)
         {
@@ -139,6 +146,14 @@ impl Claim {
             self.optional_servers.push(bridge);
         }
         self.servers.sort_unstable();
+    }
+
+    /// The mode in which to ask a server. Turns queue only at a bridge: if another server let them pass one by one, the end of the
+    /// cut that lacks that server would get every second turn.
+    #[inline]
+    pub fn mode_at(&self, server: MemberId) -> LockMode {
+        let queues_elsewhere = self.is_for_turn && self.bridge.is_some_and(|bridge| bridge != server);
+        if unless_mutant!(TurnsQueueTwice, queues_elsewhere, false) { LockMode::Shared } else { self.mode }
     }
 
     /// The server whose grants the claim waits for.

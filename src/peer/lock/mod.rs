@@ -201,7 +201,7 @@ impl Locks {
         claim.asked += 1;
         claim.missing_grants = claim.names.len();
         for name in &claim.names {
-            let acquire = Acquire { id, name: *name, mode: claim.mode, digest_of: claim.digest_key(cluster) };
+            let acquire = Acquire { id, name: *name, mode: claim.mode_at(server), digest_of: claim.digest_key(cluster) };
             if server == cluster.me() {
                 self.server.acquire(server, acquire);
             } else {

@@ -59,7 +59,7 @@ impl Locks {
         let Some(claim) = self.claims.get(&OperationId(id.0)) else { return };
         for server in claim.servers[..claim.asked].iter().filter(|server| health.meets(**server, Criterion::Responsive)) {
             for name in &claim.names {
-                let renewal = Acquire { id, name: *name, mode: claim.mode, digest_of: None };
+                let renewal = Acquire { id, name: *name, mode: claim.mode_at(*server), digest_of: None };
                 if *server == health.cluster.me() {
                     self.server.acquire(*server, renewal);
                 } else {

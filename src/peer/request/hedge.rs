@@ -6,6 +6,7 @@
 
 use super::Requests;
 use super::operation::Machine;
+use crate::broken::mutant;
 use crate::coordinator::{RankedOwners, ReadTargets, Responsiveness};
 use crate::limits::READ_FALLBACKS_MAX;
 use crate::message::{Fetch, FetchMode, OperationId};
@@ -66,15 +67,30 @@ impl Requests {
             }
 
             // An unresponsive member stalls more reads than the budget allows for, so those hedges bypass it.
-            let is_overdue = self.waits_for_overdue(cx, id);
+            let is_overdue = self.waits_for_one_that_fails(cx, id, Criterion::Prompt);
             if !self.is_behind_large_replies(cx, id) && cx.latency.take_hedge(is_overdue) {
-                if let Some(Machine::Read { read, .. }) = self.operations.get_mut(&id).map(|operation| &mut operation.machine) {
-                    read.query_next_owner(id, cx.now.monotonic_ms, cx.outgoing.messages());
-                } else {
-                    self.forward_to_next(cx, id);
-                }
+                self.ask_next_owner(cx, id);
             }
             self.plan_next_hedge(cx, id);
+        }
+    }
+
+    /// Without hedging, asks another owner for a read that waits for an unresponsive one.
+    pub(super) fn reassign_read(&mut self, cx: &mut Cx<'_>, id: OperationId) {
+        mutant!(ReadAwaitsSilentOwner, return);
+        if !cx.latency.is_hedging()
+            && self.waits_for_one_that_fails(cx, id, Criterion::Responsive)
+            && !self.is_behind_large_replies(cx, id)
+        {
+            self.ask_next_owner(cx, id);
+        }
+    }
+
+    fn ask_next_owner(&mut self, cx: &mut Cx<'_>, id: OperationId) {
+        match self.operations.get_mut(&id).map(|operation| &mut operation.machine) {
+            Some(Machine::Read { read, .. }) => read.query_next_owner(id, cx.now.monotonic_ms, cx.outgoing.messages()),
+            Some(Machine::Forward(forwarding)) if !forwarding.is_write() => _ = self.forward_to_next(cx, id),
+            _ => {}
         }
     }
 
@@ -84,11 +100,11 @@ impl Requests {
         self.large_replies.cost_if_queued(cx, forwarding).is_some()
     }
 
-    fn waits_for_overdue(&self, cx: &Cx<'_>, id: OperationId) -> bool {
-        let is_late = |(member, _)| member != cx.cluster.me() && !cx.health().meets(member, Criterion::Prompt);
+    fn waits_for_one_that_fails(&self, cx: &Cx<'_>, id: OperationId, criterion: Criterion) -> bool {
+        let fails = |(member, _)| member != cx.cluster.me() && !cx.health().meets(member, criterion);
         match self.operations.get(&id).map(|operation| &operation.machine) {
-            Some(Machine::Read { read, .. }) => read.waits_for().any(is_late),
-            Some(Machine::Forward(forwarding)) => forwarding.waits_for().any(is_late),
+            Some(Machine::Read { read, .. }) => read.waits_for().any(fails),
+            Some(Machine::Forward(forwarding)) => forwarding.waits_for().any(fails),
             _ => false,
         }
     }

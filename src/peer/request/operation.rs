@@ -301,9 +301,10 @@ impl Requests {
         }
     }
 
-    /// Stops waiting for stuck members in scans, chunk writes and transactions. Plain reads are hedged anyway.
+    /// Stops waiting for stuck members in reads, scans, chunk writes and transactions.
     pub fn avoid_stuck_members(&mut self, cx: &mut Cx<'_>, replica: &mut Replica) {
         for id in Vec::from_iter(self.operations.iter().map(|(id, _)| id)) {
+            self.reassign_read(cx, id);
             self.reassign_scan(cx, replica, id);
             self.prune_stragglers(cx, replica, id);
             if self.forwarded_transaction(id).is_some_and(|call| call.is_stuck(cx.health())) {

@@ -62,6 +62,22 @@ pub const DIRECTED: &[Directed] = &[
     },
     Directed { name: "writers get no notices", run: fairness::turns_without_notices, detects: &[Rule::MissedEntryForgotten] },
     Directed { name: "a writer joins two that take turns", run: fairness::writer_joins_turns, detects: &[Rule::StaleAppendQueues] },
+    Directed {
+        name: "a long record joins two writers",
+        run: fairness::long_record_joins_turns,
+        detects: &[Rule::LongRecordQueuesTwice],
+    },
+    Directed { name: "a snapshot meets a turn", run: fairness::snapshot_meets_a_turn, detects: &[Rule::CompactorSkipsTurns] },
+    Directed {
+        name: "a slow bridge takes over",
+        run: fairness::slow_bridge_takes_over,
+        detects: &[Rule::OwnRefusalIsNoPreemption],
+    },
+    Directed {
+        name: "unhedged reads meet a cut",
+        run: fairness::unhedged_reads_meet_a_cut,
+        detects: &[Rule::ReadAwaitsSilentOwner],
+    },
     Directed { name: "a holder reloads its database", run: serial::holder_reloads, detects: &[Rule::ReloadKeepsTurn] },
     Directed { name: "a working holder fails", run: fairness::working_holder_fails, detects: &[] },
     Directed {
@@ -74,7 +90,11 @@ pub const DIRECTED: &[Directed] = &[
         run: fairness::long_batch_across_a_cut,
         detects: &[Rule::LockIgnoresBridge],
     },
-    Directed { name: "a database is busy across a cut", run: fairness::busy_database_across_a_cut, detects: &[] },
+    Directed {
+        name: "a database is busy across a cut",
+        run: fairness::busy_database_across_a_cut,
+        detects: &[Rule::TurnsQueueTwice],
+    },
     Directed {
         name: "a partition is busy across a cut",
         run: fairness::busy_partition_across_a_cut,

@@ -3,7 +3,8 @@
 use super::SerialUsage;
 use super::inbox::Inbox;
 use crate::base::backoff::Backoff;
-use crate::broken::mutant;
+use crate::broken::{mutant, unless_mutant};
+use crate::limits::REQUEST_DEADLINE_MS;
 use crate::message::journal_key::JournalKey;
 use crate::message::lock::LockMode;
 use crate::ops::Runtime;
@@ -34,12 +35,15 @@ pub(super) struct Offers {
     pub is_busy: Cell<bool>,
 }
 
-/// Holds up the writers at all peers while the values that they have replaced take too much memory.
+/// Shares the journal's partition between the compactor and the writers at all peers. They are held up while the values that they
+/// have replaced take too much memory.
 struct Throttle<'a, B: RedisBackend> {
     journal: Journal<'a, B>,
     usage: &'a SerialUsage,
     engine: &'a Engine,
-    /// The lock of the head, and the monotonic time at which to release it.
+    /// The shared lock of the head. Without it, each turn of a writer would wait for one of the compactor's rounds.
+    turn: Option<Locked<B>>,
+    /// The exclusive lock of the head, and the monotonic time at which to release it.
     pause: Option<(Locked<B>, Duration)>,
     pauses: u32,
 }
@@ -52,8 +56,9 @@ pub(super) async fn compact(journal: Journal<'_, impl RedisBackend>, usage: &Ser
         copies.is_busy.set(true);
 
         let Offer { copy, damaged_snapshot } = copies.inbox.take();
-        let mut throttle = Throttle { journal, usage, engine, pause: None, pauses: 0 };
-        if let Err(failure) = compactor.step(&journal, copy, damaged_snapshot, async |bytes| throttle.on_part(bytes).await).await {
+        let mut throttle = Throttle { journal, usage, engine, turn: None, pause: None, pauses: 0 };
+        let next_turn = async |bytes| throttle.next_turn(bytes).await;
+        if let Err(failure) = compactor.step(&journal, copy, damaged_snapshot, next_turn).await {
             tracing::debug!(db = %journal.database, %failure, "a journal was not compacted; trying again");
         }
         usage.report_pinned(journal.database, 0);
@@ -61,22 +66,29 @@ pub(super) async fn compact(journal: Journal<'_, impl RedisBackend>, usage: &Ser
 }
 
 impl<B: RedisBackend> Throttle<'_, B> {
-    async fn on_part(&mut self, pinned_bytes: usize) {
+    async fn next_turn(&mut self, pinned_bytes: usize) {
         let Journal { backend, database, .. } = self.journal;
         self.usage.report_pinned(database, pinned_bytes);
-        mutant!(SnapshotUnthrottled, return);
         let is_short = pinned_bytes > self.journal.settings.fragment_bytes && self.usage.is_overdrawn();
+        let is_short = unless_mutant!(SnapshotUnthrottled, is_short, false);
 
+        self.turn = None;
         self.pause.take_if(|(_, end)| !is_short || backend.runtime().monotonic() >= *end);
         if !is_short {
             self.pauses = 0;
+            mutant!(CompactorSkipsTurns, return);
+            self.turn = Some(self.lock_head(LockMode::Shared, REQUEST_DEADLINE_MS as u32).await);
         } else if self.pause.is_none() {
-            let db = Database::new(backend.clone(), self.engine.listener.clone());
-            let mut lock =
-                db.lock_for_work([JournalKey::Head.of(database)], LockMode::Exclusive, BACKOFF.max.as_millis() as u32).await;
-            lock.count_commands(0);
+            let lock = self.lock_head(LockMode::Exclusive, BACKOFF.max.as_millis() as u32).await;
             self.pause = Some((lock, backend.runtime().monotonic() + BACKOFF.pause(self.pauses)));
             self.pauses += 1;
         }
+    }
+
+    async fn lock_head(&self, mode: LockMode, work_ms_max: u32) -> Locked<B> {
+        let db = Database::new(self.journal.backend.clone(), self.engine.listener.clone());
+        let mut lock = db.lock_for_work([JournalKey::Head.of(self.journal.database)], mode, work_ms_max).await;
+        lock.count_commands(0);
+        lock
     }
 }

@@ -33,6 +33,8 @@ pub(super) struct Peek<'a> {
     pub reads: Vec<Request>,
     /// True if the sequencer's round waits for the peek, and will remove it.
     is_awaited: bool,
+    /// False if the notices of all entries up to its head have arrived already, or never will.
+    expects_notice: bool,
     pub state: PeekState<'a>,
 }
 
@@ -58,7 +60,7 @@ impl<'a> Peeks<'a> {
         let last = self.all.back().map(|peek| &peek.state);
         let is_unsent = matches!(last, Some(PeekState::Unsent));
         if !unless_mutant!(ReadJoinsSentPeek, is_unsent, is_unsent || matches!(last, Some(PeekState::InFlight { .. }))) {
-            self.all.push_back(Peek { reads: Vec::new(), is_awaited: false, state: PeekState::Unsent });
+            self.all.push_back(Peek { reads: Vec::new(), is_awaited: false, expects_notice: true, state: PeekState::Unsent });
         }
         self.all.back_mut().expect("there is a last peek")
     }
@@ -82,9 +84,9 @@ impl<'a> Peeks<'a> {
         self.transaction_time = duration;
     }
 
-    /// Notes that the sequencer has got the lock. Earlier holders have sent their notices before they released it.
+    /// Notes that the next peek leaves under the lock. Earlier holders have sent their notices before they released it.
     pub fn expect_no_notice(&mut self) {
-        self.transaction_time = Duration::ZERO;
+        self.unsent().expects_notice = false;
     }
 
     /// Makes the sequencer's round wait for the next peek to leave.
@@ -138,7 +140,7 @@ impl<'a> Peeks<'a> {
         let notice_wait = (2 * self.transaction_time).clamp(NOTICE_WAIT_MIN, NOTICE_WAIT_MAX);
         let mut progress = Poll::Pending;
 
-        for Peek { state, .. } in &mut self.all {
+        for Peek { state, expects_notice, .. } in &mut self.all {
             let PeekState::InFlight { answer, held } = state else { continue };
             let Poll::Ready(result) = answer.poll_unpin(context) else { continue };
 
@@ -150,10 +152,11 @@ impl<'a> Peeks<'a> {
                     held.push(*head);
                 }
             );
+            let wait = if *expects_notice { notice_wait } else { NOTICE_WAIT_MIN };
             // Positions would not do: after the loss of a majority, the journal can go back and take another course.
             *state = match result {
                 Ok(head) if held.contains(&head) => PeekState::Reached,
-                Ok(head) => PeekState::Unreached { head, deadline: now() + notice_wait },
+                Ok(head) => PeekState::Unreached { head, deadline: now() + wait },
                 Err(failure) => PeekState::Failed(failure),
             };
             progress = Poll::Ready(());

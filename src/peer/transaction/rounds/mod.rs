@@ -232,29 +232,33 @@ impl Rounds {
                 read.on_response(from, response)
             }
             (ConsensusMessage::Rejected { promised, .. }, _) if self.proposer.on_rejected(promised) => {
-                in_flight.stats.preemptions += 1;
-                self.reset();
-                self.back_off(cx);
-
-                // A former owner and its successor would otherwise preempt each other until the calls time out.
-                let is_former_owner = cx.cluster.phase() >= Some(Phase::Switch) && !cx.cluster.is_owner(self.partition);
-                if unless_mutant!(FormerProposerCompetes, is_former_owner, false) {
-                    self.calls.decline_unproposed(cx, in_flight, MOVED);
-                } else if self.has_successor(cx) {
-                    self.calls.pass_on(cx, in_flight);
-                    if self.undecided.is_some() {
-                        self.paused_until_ms = cx.now.monotonic_ms + TAKEOVER_MS;
-                    }
-                }
+                self.on_preempted(cx, in_flight)
             }
             _ => {}
         }
     }
 
+    /// Ends the round after an owner, which may be this peer, has promised a higher ballot.
+    fn on_preempted(&mut self, cx: &mut Cx<'_>, in_flight: &mut InFlight) {
+        in_flight.stats.preemptions += 1;
+        // A successor with a slow disk may have lost its first takeover to the end of this peer's pause.
+        let takeover_ms = if self.backoff_ms == 0 { TAKEOVER_MS } else { 2 * TAKEOVER_MS };
+        self.reset();
+        self.back_off(cx);
+
+        // A former owner and its successor would otherwise preempt each other until the calls time out.
+        let is_former_owner = cx.cluster.phase() >= Some(Phase::Switch) && !cx.cluster.is_owner(self.partition);
+        if unless_mutant!(FormerProposerCompetes, is_former_owner, false) {
+            self.calls.decline_unproposed(cx, in_flight, MOVED);
+        } else if self.undecided.is_some() && self.has_successor(cx) {
+            self.paused_until_ms = cx.now.monotonic_ms + takeover_ms;
+        }
+    }
+
     /// Another proposer reads only once the batch of its previous ballot is committed. That decides this peer's last batch
-    /// without a round, which would preempt the successor.
+    /// without a round, which would preempt the other.
     pub fn on_rival_ready(&mut self, cx: &mut Cx<'_>, replica: &mut Replica, in_flight: &mut InFlight, ballot: Ballot) {
-        if self.undecided.is_none() || self.proposer.stage() == Stage::Committing || !self.has_successor(cx) {
+        if self.undecided.is_none() || self.proposer.stage() == Stage::Committing {
             return;
         }
 
@@ -266,8 +270,7 @@ impl Rounds {
         let was_chosen = own.and_then(|own| committed.includes(own));
         self.reset();
         self.decide(cx, replica, in_flight, was_chosen, &Acks::new());
-        self.calls.pass_on(cx, in_flight);
-        self.paused_until_ms = cx.now.monotonic_ms + self.backoff_ms;
+        self.back_off(cx);
     }
 
     /// True if all peers now prefer another owner, because this one is stopping, slow or lacks a link, or that one has returned.
@@ -322,7 +325,7 @@ impl Rounds {
                 Break(None)
             }
             _ if !has_route && !self.check_route(cx, in_flight) => Break(None),
-            _ if cx.now.monotonic_ms < self.paused_until_ms => Break(Some(self.paused_until_ms)),
+            _ if cx.now.monotonic_ms < self.paused_until_ms => self.pause(cx, in_flight),
             Stage::Idle => {
                 in_flight.stats.prepares += 1;
                 self.proposer.prepare(replica.store().register(self.partition));
@@ -338,6 +341,14 @@ impl Rounds {
                 None => Break(Some(cx.now.monotonic_ms + CLOCK_POLL_MS)),
             },
         }
+    }
+
+    /// Waits after a failed attempt, and passes on the waiting calls as soon as there is a successor.
+    fn pause(&mut self, cx: &mut Cx<'_>, in_flight: &mut InFlight) -> Flow {
+        if self.has_successor(cx) {
+            self.calls.pass_on(cx, in_flight);
+        }
+        Break(Some(self.paused_until_ms.min(cx.now.monotonic_ms + CHECK_MS / 2)))
     }
 
     /// Ends all calls and returns false if no round can succeed. A change of members or of the ring triggers another poll.
@@ -373,11 +384,7 @@ impl Rounds {
 
         let batch = (self.proposer.stage() == Stage::Accepting).then(|| self.proposer.batch().clone());
         if !vote(cx, replica, me, self.partition, ballot, batch.clone()) {
-            if replica.store().is_full() || replica.store().is_out_of_memory() {
-                self.calls.give_up(cx, in_flight, &format!("{} is out of space", cluster.config().name));
-            }
-            self.reset();
-            self.back_off(cx);
+            self.on_own_vote_refused(cx, replica.store(), in_flight);
             return Continue(());
         }
 
@@ -389,6 +396,20 @@ impl Rounds {
         cx.send_consensus(route.writers().filter(|member| *member != me && !votes.has_voter(*member)), request);
         self.send_tentative_replies(cx, replica.store_mut());
         Continue(())
+    }
+
+    fn on_own_vote_refused(&mut self, cx: &mut Cx<'_>, store: &Store, in_flight: &mut InFlight) {
+        if store.is_full() || store.is_out_of_memory() {
+            self.calls.give_up(cx, in_flight, &format!("{} is out of space", cx.cluster.config().name));
+        }
+
+        let is_outbid = store.register(self.partition).promised() > Some(self.proposer.ballot());
+        if unless_mutant!(OwnRefusalIsNoPreemption, is_outbid, false) {
+            self.on_preempted(cx, in_flight);
+        } else {
+            self.reset();
+            self.back_off(cx);
+        }
     }
 
     fn drive_commit(&mut self, cx: &mut Cx<'_>, replica: &mut Replica, in_flight: &mut InFlight) -> Flow {

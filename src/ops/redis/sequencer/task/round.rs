@@ -60,11 +60,10 @@ impl<B: RedisBackend> Sequencer<'_, B> {
 
         let mut discarded_bytes = 0;
         let mut lost_at = None;
+        let mut lock = None;
         for attempt in 0..RESP_EXEC_ATTEMPTS_MAX {
-            // The lock only prevents wasted work. Each attempt reacquires it, since a holder is not told when it loses it.
-            let mut lock = None;
             if attempt > 0 || (self.contention.is_expected(self.env.runtime().monotonic()) && self.may_write()) {
-                lock = self.take_turn(attempt, lost_at).await?;
+                lock = self.take_turn(lock, attempt, lost_at).await?;
                 is_current = false;
             }
 
@@ -86,8 +85,11 @@ impl<B: RedisBackend> Sequencer<'_, B> {
                 return Ok(());
             }
             if had_turn {
+                // A holder is not told when it loses the lock. But one that a long record has only just got serves the next attempt.
+                lock = None;
                 self.contention.on_missed_entry();
             }
+            mutant!(LongRecordQueuesTwice, lock = None);
 
             // On a very slow network a large record may be interrupted each time, and its entries still fill the journal.
             // It gets two attempts that have begun with the lock.
@@ -100,12 +102,20 @@ impl<B: RedisBackend> Sequencer<'_, B> {
         Err(Failure::new(FailureKind::Overloaded, "other peers kept writing first; nothing was written"))
     }
 
-    /// Waits for the lock, and checks the copy if that is in doubt. `lost_at` is the position at which the last attempt has run.
-    async fn take_turn(&mut self, attempt: u32, lost_at: Option<u64>) -> Result<Option<Locked<B>>, Failure> {
+    /// Waits for the lock, which only prevents wasted work, and checks the copy if that is in doubt. `lost_at` is the position at
+    /// which the last attempt has run.
+    async fn take_turn(
+        &mut self,
+        mut lock: Option<Locked<B>>,
+        attempt: u32,
+        lost_at: Option<u64>,
+    ) -> Result<Option<Locked<B>>, Failure> {
         let runtime = self.env.runtime();
         let position = self.copy.position();
         let asked_at = runtime.monotonic();
-        let mut lock = Some(self.await_beside_reads(lock_head(&self.env), None).await);
+        if lock.is_none() {
+            lock = Some(self.await_beside_reads(lock_head(&self.env), None).await);
+        }
         mutant!(LoserRunsUnlocked, drop(lock.take()));
 
         // Unless a notice has brought the entry to which the batch has lost, only a catch-up can tell why.
