@@ -1037,8 +1037,10 @@ rules! {
     TurnsQueueTwice("turns_queue_twice", "peer", Gate),
     /// A record of several entries that has waited for the lock, and found the head moved, waits for it again.
     LongRecordQueuesTwice("long_record_queues_twice", "ops", Gate),
-    /// A compactor sends its transactions beside the turns of the writers, each of which then waits for them.
-    CompactorSkipsTurns("compactor_skips_turns", "ops", Gate),
+    /// A compactor takes part in every round of a slow partition.
+    CompactorNeverGivesWay("compactor_never_gives_way", "ops", Gate),
+    /// A proposer does not sync what it has read once one other replica has the same.
+    OneReplicaConfirms("one_replica_confirms", "peer", Gate),
     /// Without hedging, a read waits for a silent owner until its timeout.
     ReadAwaitsSilentOwner("read_awaits_silent_owner", "peer", Gate),
     /// A driver sends messages and responses without waiting for the WAL.

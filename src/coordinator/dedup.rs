@@ -93,7 +93,7 @@ struct Began {
     write: RetryKey,
 }
 
-/// A write that this peer has passed to another coordinator.
+/// A write that this peer has passed to another coordinator, or has claimed for itself before the write has started.
 #[derive(Debug)]
 struct ForwardedWrite {
     to: Attempt,
@@ -215,7 +215,7 @@ impl DedupTable {
         true
     }
 
-    /// The owner to which a write was forwarded.
+    /// The owner to which a write was forwarded, or this peer if an early retry has claimed it.
     pub fn forwarded_to(&self, session: u64, number: u64) -> Option<Attempt> {
         mutant!(HandedOnForgotten, return None);
         self.forwarded.get(&RetryKey { session, number }).map(|forwarded| forwarded.to)

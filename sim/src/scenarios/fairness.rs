@@ -180,24 +180,24 @@ pub(super) fn long_record_joins_turns(seed: u64, print_trace: bool) -> Vec<Viola
     join_turns(seed, print_trace, format!("APPEND text {}", "x".repeat(1_000)))
 }
 
-/// A snapshot is being written when c begins a long batch.
-pub(super) fn snapshot_meets_a_turn(seed: u64, print_trace: bool) -> Vec<Violation> {
-    let (mut world, [a, b, c]) = start_owners(seed, print_trace, Port::Serial);
-    let batches = |world: &World| world.nodes[a].peer.as_ref().expect("the peer is up").transaction_stats().batches;
-    let filled = send(&mut world, Port::Serial, b, format!("SET text {}", "x".repeat(16_000)));
+/// A snapshot of many parts is due, while every majority includes a slow disk.
+pub(super) fn snapshot_on_slow_disks(seed: u64, print_trace: bool) -> Vec<Violation> {
+    let (mut world, owners @ [a, ..]) = start_owners(seed, print_trace, Port::Serial);
+    let filled = send(&mut world, Port::Serial, a, format!("SET text {}", "x".repeat(16_000)));
     world.join(filled);
-    world.slow_down(a, Slowdown::Disk(15_000));
+    for owner in owners {
+        world.slow_down(owner, Slowdown::Disk(50_000));
+    }
 
-    lose_a_race(&mut world, c, b);
-    let long = send(&mut world, Port::Serial, c, long_increment(KEY, 0, SECOND));
-    wait(&mut world, SECOND / 3);
-    let before = batches(&world);
-    wait(&mut world, SECOND / 2);
-    let during = batches(&world) - before;
-    expect(&mut world, "fairness", during == 0, &format!("the compactor has run {during} rounds in the turn of a writer"));
+    let earlier = world.turns.commands.len();
+    let client = keep_sending(&mut world, Port::Serial, a, format!("INCR {KEY}"), 3 * SECOND);
+    world.join(client);
+    let commands = world.turns.commands.len() - earlier;
+    expect(&mut world, "fairness", commands > 30, &format!("beside a snapshot, the writer has had {commands} rounds"));
 
-    world.join(long);
-    world.speed_up(a);
+    for owner in owners {
+        world.speed_up(owner);
+    }
     finish(world)
 }
 

@@ -15,7 +15,7 @@ use std::sync::atomic::Ordering;
 /// The size of the reads that run together.
 const READ_BYTES: u64 = 1 << 20;
 /// All peers may catch up at once, and from the same owner. So a reader asks for more than the least number of keys only if its
-/// round trips are so long that it would fall below this rate, which outruns the writers.
+/// round trips are so long that it would fall below this rate. Writers rarely reach it, since each entry takes a sync.
 const READ_KEYS_PER_MS: u64 = 2;
 const READ_KEYS_MIN: u64 = 32;
 const READ_KEYS_MAX: u64 = 128;
@@ -195,14 +195,16 @@ impl<B: Backend> Journal<'_, B> {
     ) -> Result<(), ReplayError> {
         let average_bytes = bytes / numbers.end.saturating_sub(numbers.start).max(1);
         let runtime = self.backend.runtime();
-        let mut round_trip_ms = 0;
+        // The shortest wait so far. Longer ones show a busy owner rather than a distant one.
+        let mut round_trip_ms: Option<u64> = None;
 
         while !numbers.is_empty() {
-            let keys_max = (READ_KEYS_PER_MS * round_trip_ms).clamp(READ_KEYS_MIN, READ_KEYS_MAX);
+            let keys_max = (READ_KEYS_PER_MS * round_trip_ms.unwrap_or(0)).clamp(READ_KEYS_MIN, READ_KEYS_MAX);
             let count = (READ_BYTES / average_bytes.max(1)).clamp(1, keys_max) as usize;
             let began = runtime.monotonic();
             let fragments = self.read_fragments(numbers.clone().take(count).map(key_of), Quorum::Default).await?;
-            round_trip_ms = (runtime.monotonic() - began).as_millis() as u64;
+            let took_ms = (runtime.monotonic() - began).as_millis() as u64;
+            round_trip_ms = Some(round_trip_ms.map_or(took_ms, |least_ms| least_ms.min(took_ms)));
 
             for fragment in fragments {
                 numbers.start += 1;

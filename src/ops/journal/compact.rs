@@ -37,24 +37,28 @@ pub(crate) struct Compactor {
 
 impl Compactor {
     /// Does the work that is due. `copy` must have only committed entries. `damaged` is a snapshot that another peer cannot use.
-    /// `next_turn` waits until the next transaction may run. It gets the memory that the rest of a snapshot pins, in bytes.
+    /// `pace` runs before each part and each batch of deletes, and gets the memory that the rest of a snapshot pins, in bytes.
     pub async fn step(
         &mut self,
         journal: &Journal<'_, impl Backend>,
         copy: Replay,
         damaged: Option<Snapshot>,
-        mut next_turn: impl AsyncFnMut(usize),
+        mut pace: impl AsyncFnMut(usize),
     ) -> Result<(), Failure> {
         let runtime = journal.backend.runtime();
 
         // Deletes come first, since a full disk refuses the snapshot. They take long, and the copy would pin replaced values.
-        if let Some((due, floor)) = self.trims.front()
+        if let Some((due, floor)) = self.trims.front_mut()
             && *due <= runtime.monotonic()
             && damaged.is_none()
         {
             drop(copy);
-            journal.trim(*floor, next_turn).await?;
-            self.trims.pop_front();
+            if journal.trim(*floor, pace).await? {
+                self.trims.pop_front();
+            } else {
+                // Another peer is trimming, unless the floor was read before this peer's own last swap was committed.
+                *due = runtime.monotonic() + journal.settings.retention;
+            }
             return Ok(());
         }
 
@@ -72,8 +76,6 @@ impl Compactor {
         if damaged.is_none() && self.catalog.as_ref().is_some_and(|known| !is_due(&known.snapshot)) {
             return Ok(());
         }
-        // The catalog is read in the turn, since a swap that fails would take a round too.
-        next_turn(0).await;
         let mut catalog: Catalog = journal.read_for_swap(JournalKey::Catalog).await?;
         self.record(journal, &catalog);
 
@@ -90,8 +92,8 @@ impl Compactor {
             unless OlderSnapshotAdopted
         );
         debug_assert!(!copy.is_inside_record(), "a snapshot must not end inside a record");
-        mutant!(TrimBeforeSnapshot, journal.trim(Floor { entry: copy.position() + 1, part: 0 }, &mut next_turn).await?);
-        let Some(uploaded) = journal.upload(&mut catalog, copy.dataset, next_turn).await? else { return Ok(()) };
+        mutant!(TrimBeforeSnapshot, journal.trim(Floor { entry: copy.position() + 1, part: 0 }, &mut pace).await?);
+        let Some(uploaded) = journal.upload(&mut catalog, copy.dataset, &mut pace).await? else { return Ok(()) };
         let adopted = Catalog { snapshot: Snapshot { head: copy.head, ..uploaded }, upload: None, ..catalog };
         if journal.commit([journal.swap(JournalKey::Catalog, &catalog, &adopted)]).await? {
             self.record(journal, &adopted);
@@ -139,12 +141,12 @@ impl<B: Backend> Journal<'_, B> {
     }
 
     /// Writes the parts of a snapshot, over those of any unfinished one. The caller sets its head, and swaps it into `catalog`.
-    /// `None` if another upload has taken over. `next_turn` runs after each part, as in [`Compactor::step`].
+    /// `None` if another upload has taken over. `pace` is that of [`Compactor::step`].
     pub(super) async fn upload(
         &self,
         catalog: &mut Catalog,
         dataset: Dataset,
-        mut next_turn: impl AsyncFnMut(usize),
+        mut pace: impl AsyncFnMut(usize),
     ) -> Result<Option<Snapshot>, Failure> {
         // An earlier upload may have left more parts than its successor overwrote. They are trimmed if this one starts after them.
         let first = if catalog.upload.is_some() { catalog.snapshot.parts.end } else { catalog.first_unused_part() };
@@ -153,6 +155,7 @@ impl<B: Backend> Journal<'_, B> {
 
         let mut parts = dataset.into_parts(self.settings.fragment_bytes);
         while let Some(part) = parts.next() {
+            pace(parts.pinned_bytes()).await;
             snapshot.bytes += part.len() as u64;
             let part_end = snapshot.parts.end.saturating_add(1);
             let next = Catalog {
@@ -168,15 +171,13 @@ impl<B: Backend> Journal<'_, B> {
 
             *catalog = next;
             snapshot.parts.end = part_end;
-            next_turn(parts.pinned_bytes()).await;
         }
         Ok(Some(snapshot))
     }
 
-    /// Deletes the entries and parts below `target`. It leaves the rest to another peer that does the same.
-    async fn trim(&self, target: Floor, mut next_turn: impl AsyncFnMut(usize)) -> Result<(), Failure> {
+    /// Deletes the entries and parts below `target`. False if the floor has moved meanwhile, and the rest is left.
+    async fn trim(&self, target: Floor, mut pace: impl AsyncFnMut(usize)) -> Result<bool, Failure> {
         let entries = ((TRIM_BYTES / self.settings.fragment_bytes) as u64).clamp(1, TRIM_ENTRIES);
-        next_turn(0).await;
         let mut floor: Floor = self.read_for_swap(JournalKey::Floor).await?;
         while floor.entry < target.entry || floor.part < target.part {
             let next = Floor {
@@ -186,12 +187,12 @@ impl<B: Backend> Journal<'_, B> {
 
             let keys = (floor.entry..next.entry).map(JournalKey::Entry).chain((floor.part..next.part).map(JournalKey::Part));
             let deletes = keys.map(|key| KeyStep::writing(key.of(self.database)).then(Edit::DELETE_KEY));
+            pace(0).await;
             if !self.commit([self.swap(JournalKey::Floor, &floor, &next)].into_iter().chain(deletes)).await? {
-                break;
+                return Ok(false);
             }
             floor = next;
-            next_turn(0).await;
         }
-        Ok(())
+        Ok(true)
     }
 }

@@ -328,6 +328,7 @@ impl Locks {
         let was_awaited = claim.pending_server() == Some(server);
         claim.asked -= usize::from(claim.servers[..claim.asked].contains(&server));
         claim.servers.retain(|other| *other != server);
+        claim.bridge.take_if(|bridge| *bridge == server);
         if was_awaited {
             self.ask_next_server(cluster, LockId(id.0), None);
         }

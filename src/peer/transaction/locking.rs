@@ -3,7 +3,8 @@
 //! Its proposer takes them, which is usually their server. The peer that received it does so if the cluster has no receipts yet, or
 //! if the queue is long, because only that peer can restart the timeout after the wait.
 //!
-//! An append to a journal waits only briefly. The holder ahead of it is moving the head, so it would be refused after its wait.
+//! An append to a journal waits only briefly. The holder ahead of it is likely to move the head, so it is refused
+//! unread, and its writer takes turns from then on.
 
 use super::Transactions;
 use crate::broken::{mutant, unless_mutant};
@@ -85,7 +86,7 @@ impl Transactions {
             && let Some(call) = self.lock_waits.remove(lock)
         {
             if is_first_append(&call) {
-                self.in_flight.reply(cx, call, Ok(head_has_moved()));
+                self.in_flight.reply(cx, call, Ok(refused_unread()));
             } else if let Caller::Peer(to, id) = self.in_flight.close_call(cx, call) {
                 cx.send_consensus([to], ConsensusMessage::Contended { id });
             }
@@ -116,6 +117,7 @@ fn is_first_append(call: &PendingCall) -> bool {
     call.transaction.as_append().is_some() && !call.is_retry()
 }
 
-fn head_has_moved() -> TransactionOutcome {
+/// The outcome of a false condition. It only tells the writer that nothing was written, and that it must check its copy.
+fn refused_unread() -> TransactionOutcome {
     TransactionOutcome { results: vec![KeyResult::default()], failed_condition: Some(0), fencing_token: 0, is_abridged: false }
 }

@@ -5,10 +5,11 @@
 //! Before a large key gets a new expiry, it waits briefly for all owners. If they have the same values, the batch can omit those.
 
 use super::acceptor::{check_room, higher_promise, is_voter, read_key, request_sync};
-use crate::broken::mutant;
+use crate::broken::{mutant, unless_mutant};
 use crate::consensus::{ConsensusMessage, ReadRequest, ReadResponse, Votes};
 use crate::coordinator::{MergedKey, MergedKeys, select_step};
 use crate::limits::ROUND_BYTES_MAX;
+use crate::membership::Route;
 use crate::membership::paxos::Ballot;
 use crate::message::{Lsn, Manifest, OperationId, is_internal_key, may_use_reserve};
 use crate::peer::cluster::Cluster;
@@ -60,6 +61,8 @@ pub(super) struct QuorumRead {
     /// When the wait for the owners beyond a majority ends (monotonic milliseconds), once it has begun.
     wait_until_ms: Option<u64>,
     votes: Votes,
+    /// The other replicas that have the local versions of all keys.
+    confirmations: Votes,
     refusals: BTreeMap<MemberId, String>,
 }
 
@@ -93,6 +96,7 @@ impl QuorumRead {
             expiring,
             wait_until_ms: None,
             votes: Votes::default(),
+            confirmations: Votes::default(),
             refusals: BTreeMap::new(),
         }
     }
@@ -178,7 +182,7 @@ impl QuorumRead {
         cx.send_consensus(self.outstanding(cx.cluster), request);
     }
 
-    pub fn on_response(&mut self, from: MemberId, response: ReadResponse) {
+    pub fn on_response(&mut self, from: MemberId, response: ReadResponse, route: &Route) {
         if response.id != self.request.id || self.votes.contains(from) || !matches!(self.local, LocalRead::Done(_)) {
             return;
         }
@@ -198,6 +202,15 @@ impl QuorumRead {
             }
         };
         self.votes.insert(from, response.is_voter);
+
+        // A majority that has synced the same versions spares the round the wait for this peer's disk.
+        let is_equal = states.iter().zip(&self.request.keys).all(|((hash, _), (_, known))| *known == Some(*hash));
+        if is_equal {
+            self.confirmations.insert(from, response.is_voter);
+        }
+        if unless_mutant!(OneReplicaConfirms, self.confirmations.is_read_quorum(route), is_equal) {
+            self.local = LocalRead::Done(Lsn(0));
+        }
 
         mutant!(RoundReadsLocally, return);
         self.merged.truncate(states.len());
@@ -321,6 +334,7 @@ impl QuorumRead {
         self.local = LocalRead::NotBegun;
         self.wait_until_ms = None;
         self.votes = Votes::default();
+        self.confirmations = Votes::default();
         self.refusals = BTreeMap::new();
     }
 

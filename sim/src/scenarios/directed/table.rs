@@ -67,7 +67,11 @@ pub const DIRECTED: &[Directed] = &[
         run: fairness::long_record_joins_turns,
         detects: &[Rule::LongRecordQueuesTwice],
     },
-    Directed { name: "a snapshot meets a turn", run: fairness::snapshot_meets_a_turn, detects: &[Rule::CompactorSkipsTurns] },
+    Directed {
+        name: "a snapshot is written to slow disks",
+        run: fairness::snapshot_on_slow_disks,
+        detects: &[Rule::CompactorNeverGivesWay],
+    },
     Directed {
         name: "a slow bridge takes over",
         run: fairness::slow_bridge_takes_over,
@@ -591,7 +595,7 @@ pub const DIRECTED: &[Directed] = &[
     Directed {
         name: "a proposer loses power after its read",
         run: transactions::reading_proposer_loses_power,
-        detects: &[Rule::OwnReadUnsynced],
+        detects: &[Rule::OwnReadUnsynced, Rule::OneReplicaConfirms],
     },
     Directed {
         name: "a proposer restarts before its commit",

@@ -1,10 +1,10 @@
-//! Runs the compactor of a database beside its sequencer, and keeps its snapshots within the peer's memory.
+//! Runs the compactor of a database beside its sequencer. It keeps its snapshots within the peer's memory, and gives way to the
+//! writers in a slow partition.
 
 use super::SerialUsage;
 use super::inbox::Inbox;
 use crate::base::backoff::Backoff;
-use crate::broken::{mutant, unless_mutant};
-use crate::limits::REQUEST_DEADLINE_MS;
+use crate::broken::mutant;
 use crate::message::journal_key::JournalKey;
 use crate::message::lock::LockMode;
 use crate::ops::Runtime;
@@ -19,6 +19,11 @@ use std::time::Duration;
 
 /// The writers get a turn after each pause. The next pause is twice as long, if memory is still short.
 const BACKOFF: Backoff = Backoff::from_millis(30, 500);
+/// After a transaction that took this long, the compactor pauses for as long again, but at most the maximum. It does so up to three
+/// times, in which the writers append fewer entries than it deletes at once.
+const SLOW_TRANSACTION: Duration = Duration::from_millis(100);
+const PAUSE_MAX: Duration = Duration::from_millis(500);
+const PAUSES_MAX: usize = 3;
 
 /// The input of the compactor.
 #[derive(Default)]
@@ -35,17 +40,22 @@ pub(super) struct Offers {
     pub is_busy: Cell<bool>,
 }
 
-/// Shares the journal's partition between the compactor and the writers at all peers. They are held up while the values that they
-/// have replaced take too much memory.
+/// Holds up the writers at all peers while the values that they have replaced take too much memory.
 struct Throttle<'a, B: RedisBackend> {
     journal: Journal<'a, B>,
     usage: &'a SerialUsage,
     engine: &'a Engine,
-    /// The shared lock of the head. Without it, each turn of a writer would wait for one of the compactor's rounds.
-    turn: Option<Locked<B>>,
-    /// The exclusive lock of the head, and the monotonic time at which to release it.
+    /// The lock of the head, and the monotonic time at which to release it.
     pause: Option<(Locked<B>, Duration)>,
     pauses: u32,
+}
+
+/// Lets the writers have some rounds to themselves. One that they share with the compactor waits for three syncs instead of one.
+struct Courtesy<'a, B> {
+    journal: Journal<'a, B>,
+    /// The monotonic time at which the compactor's last transaction began, and the position of the head by then.
+    began_at: Duration,
+    position: u64,
 }
 
 pub(super) async fn compact(journal: Journal<'_, impl RedisBackend>, usage: &SerialUsage, engine: &Engine, copies: &Offers) {
@@ -56,39 +66,63 @@ pub(super) async fn compact(journal: Journal<'_, impl RedisBackend>, usage: &Ser
         copies.is_busy.set(true);
 
         let Offer { copy, damaged_snapshot } = copies.inbox.take();
-        let mut throttle = Throttle { journal, usage, engine, turn: None, pause: None, pauses: 0 };
-        let next_turn = async |bytes| throttle.next_turn(bytes).await;
-        if let Err(failure) = compactor.step(&journal, copy, damaged_snapshot, next_turn).await {
+        let mut throttle = Throttle { journal, usage, engine, pause: None, pauses: 0 };
+        let mut courtesy = Courtesy { journal, began_at: journal.backend.runtime().monotonic(), position: copy.position() };
+        let pace = async |pinned_bytes| {
+            throttle.on_part(pinned_bytes).await;
+            if throttle.pause.is_none() {
+                courtesy.give_way().await;
+            }
+        };
+        if let Err(failure) = compactor.step(&journal, copy, damaged_snapshot, pace).await {
             tracing::debug!(db = %journal.database, %failure, "a journal was not compacted; trying again");
         }
         usage.report_pinned(journal.database, 0);
+        drop(throttle);
+        courtesy.give_way().await;
     }
 }
 
 impl<B: RedisBackend> Throttle<'_, B> {
-    async fn next_turn(&mut self, pinned_bytes: usize) {
+    async fn on_part(&mut self, pinned_bytes: usize) {
         let Journal { backend, database, .. } = self.journal;
         self.usage.report_pinned(database, pinned_bytes);
+        mutant!(SnapshotUnthrottled, return);
         let is_short = pinned_bytes > self.journal.settings.fragment_bytes && self.usage.is_overdrawn();
-        let is_short = unless_mutant!(SnapshotUnthrottled, is_short, false);
 
-        self.turn = None;
         self.pause.take_if(|(_, end)| !is_short || backend.runtime().monotonic() >= *end);
         if !is_short {
             self.pauses = 0;
-            mutant!(CompactorSkipsTurns, return);
-            self.turn = Some(self.lock_head(LockMode::Shared, REQUEST_DEADLINE_MS as u32).await);
         } else if self.pause.is_none() {
-            let lock = self.lock_head(LockMode::Exclusive, BACKOFF.max.as_millis() as u32).await;
+            let db = Database::new(backend.clone(), self.engine.listener.clone());
+            let mut lock =
+                db.lock_for_work([JournalKey::Head.of(database)], LockMode::Exclusive, BACKOFF.max.as_millis() as u32).await;
+            lock.count_commands(0);
             self.pause = Some((lock, backend.runtime().monotonic() + BACKOFF.pause(self.pauses)));
             self.pauses += 1;
         }
     }
+}
 
-    async fn lock_head(&self, mode: LockMode, work_ms_max: u32) -> Locked<B> {
-        let db = Database::new(self.journal.backend.clone(), self.engine.listener.clone());
-        let mut lock = db.lock_for_work([JournalKey::Head.of(self.journal.database)], mode, work_ms_max).await;
-        lock.count_commands(0);
-        lock
+impl<B: RedisBackend> Courtesy<'_, B> {
+    /// Call this between transactions. After a slow one, it waits while the head keeps moving.
+    async fn give_way(&mut self) {
+        mutant!(CompactorNeverGivesWay, return);
+        let runtime = self.journal.backend.runtime();
+        let took = runtime.monotonic() - self.began_at;
+
+        if took >= SLOW_TRANSACTION {
+            for _ in 0..PAUSES_MAX {
+                if !self.has_head_moved().await {
+                    break;
+                }
+                runtime.sleep(took.min(PAUSE_MAX)).await;
+            }
+        }
+        self.began_at = runtime.monotonic();
+    }
+
+    async fn has_head_moved(&mut self) -> bool {
+        self.journal.peek().await.is_ok_and(|head| std::mem::replace(&mut self.position, head.position) != head.position)
     }
 }

@@ -4,7 +4,7 @@
 //! hash, which covers any read of any key. A frontend's reads of whole values otherwise compare the hash of the key, and a peer
 //! that is no owner asks one owner for the entry. Forwarding them instead would cost a pipeline 80 messages among nine peers.
 //!
-//! A key that is being written needs no other path. Its local entry is copied when the query is sent, which follows this peer's
+//! A small key that is being written needs no other path. Its local entry is copied when the query is sent, which follows this peer's
 //! earlier writes on the link, and both sides wait for their disks. No read joins a query that has left, since it must see the
 //! writes that have ended meanwhile.
 //!

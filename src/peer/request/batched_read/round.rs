@@ -7,7 +7,7 @@ use crate::peer::PeerMessage;
 use crate::peer::env::Cx;
 use crate::peer::outgoing::Part;
 use crate::peer::replica::Replica;
-use crate::peer::request::large_read::cost_of_value;
+use crate::peer::request::large_read::{cost_of_value, is_large};
 use crate::peer::request::operation::ReadParams;
 use crate::ring::{MemberId, PartitionId};
 use crate::storage::LookupHint;
@@ -128,7 +128,7 @@ impl Read {
         if let Source::LocalByPartition(hash) = self.source { Some(hash) } else { None }
     }
 
-    /// `None` for an entry that needs a reservation, or is only on disk. It is read only once the owners are known to agree.
+    /// `None` for an entry that is large, needs a reservation or is only on disk. It is read only once the owners are known to agree.
     #[inline]
     fn local_answer(&self, cx: &Cx<'_>, replica: &mut Replica, lookup: LookupHint) -> Option<(ValueAnswer, Lsn)> {
         let key = self.reader.key();
@@ -136,7 +136,9 @@ impl Read {
         if hash == 0 {
             return Some((ValueAnswer { hash, entry: Bytes::new() }, after));
         }
-        if cost_of_value(replica, self.partition, key, lookup).is_some() {
+        // A call for one value has reserved its memory already.
+        let is_alone = || matches!(self.reader, Reader::Value { to, .. } if cx.outgoing.groups.is_alone(to));
+        if cost_of_value(replica, self.partition, key, lookup).is_some_and(|cost| is_large(&cost) || !is_alone()) {
             return None;
         }
 

@@ -34,8 +34,10 @@ use std::ops::ControlFlow::{self, Break, Continue};
 /// The bound on the pause after a failed attempt starts at this, and grows up to the maximum.
 const BACKOFF_MS_MIN: u64 = 4;
 const BACKOFF_MS_MAX: u64 = 1_024;
-/// How long a preempted proposer leaves to its successor, unless that is ready sooner: three round trips between distant sites.
+/// How long a preempted proposer first leaves to its successor, unless that is ready sooner: three round trips between distant sites.
 pub(super) const TAKEOVER_MS: u64 = 2 * CHECK_MS;
+/// A paused proposer passes on its calls at this interval. They return at once if their sender does not prefer the successor.
+const SUCCESSOR_POLL_MS: u64 = CHECK_MS / 2;
 const MOVED: &str = "the key has moved to other owners";
 /// A round deletes what has expired, so after startup it waits until gossip has compared the clocks, checking at this interval.
 const CLOCK_POLL_MS: u64 = 20;
@@ -114,6 +116,8 @@ pub(super) struct Rounds {
     sent: Option<SentRequest>,
     backoff_ms: u64,
     paused_until_ms: u64,
+    /// When a pause next looks for a successor (monotonic milliseconds).
+    successor_check_ms: u64,
 }
 
 impl Rounds {
@@ -135,6 +139,7 @@ impl Rounds {
             sent: None,
             backoff_ms: 0,
             paused_until_ms: 0,
+            successor_check_ms: 0,
         }
     }
 
@@ -229,7 +234,7 @@ impl Rounds {
             (ConsensusMessage::Promise { votes, is_voter, .. }, _) => self.proposer.on_promise(from, &votes, is_voter, route),
             (ConsensusMessage::Accepted { ballot, is_voter, .. }, _) => self.proposer.on_accepted(from, ballot, is_voter, route),
             (ConsensusMessage::ReadResult(response) | ConsensusMessage::ReadPartsResult(response, _), Some(read)) => {
-                read.on_response(from, response)
+                read.on_response(from, response, route)
             }
             (ConsensusMessage::Rejected { promised, .. }, _) if self.proposer.on_rejected(promised) => {
                 self.on_preempted(cx, in_flight)
@@ -345,10 +350,13 @@ impl Rounds {
 
     /// Waits after a failed attempt, and passes on the waiting calls as soon as there is a successor.
     fn pause(&mut self, cx: &mut Cx<'_>, in_flight: &mut InFlight) -> Flow {
-        if self.has_successor(cx) {
-            self.calls.pass_on(cx, in_flight);
+        if cx.now.monotonic_ms >= self.successor_check_ms {
+            self.successor_check_ms = cx.now.monotonic_ms + SUCCESSOR_POLL_MS;
+            if self.has_successor(cx) {
+                self.calls.pass_on(cx, in_flight);
+            }
         }
-        Break(Some(self.paused_until_ms.min(cx.now.monotonic_ms + CHECK_MS / 2)))
+        Break(Some(self.paused_until_ms.min(self.successor_check_ms)))
     }
 
     /// Ends all calls and returns false if no round can succeed. A change of members or of the ring triggers another poll.
@@ -633,5 +641,6 @@ impl Rounds {
 
         let jitter = twox_hash::XxHash3_64::oneshot_with_seed(self.proposer.ballot().actor.0, &cx.now.monotonic_ms.to_le_bytes());
         self.paused_until_ms = cx.now.monotonic_ms + 1 + jitter % self.backoff_ms;
+        self.successor_check_ms = 0;
     }
 }
