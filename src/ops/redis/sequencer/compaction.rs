@@ -70,11 +70,12 @@ pub(super) async fn compact(journal: Journal<'_, impl RedisBackend>, usage: &Ser
         let mut courtesy = Courtesy { journal, began_at: journal.backend.runtime().monotonic(), position: copy.position() };
         let pace = async |pinned_bytes| {
             throttle.on_part(pinned_bytes).await;
-            if throttle.pause.is_none() {
+            // Other peers wait only briefly for the snapshot that rescues a damaged journal.
+            if throttle.pause.is_none() && damaged_snapshot.is_none() {
                 courtesy.give_way().await;
             }
         };
-        if let Err(failure) = compactor.step(&journal, copy, damaged_snapshot, pace).await {
+        if let Err(failure) = compactor.step(&journal, copy, damaged_snapshot.clone(), pace).await {
             tracing::debug!(db = %journal.database, %failure, "a journal was not compacted; trying again");
         }
         usage.report_pinned(journal.database, 0);
