@@ -277,6 +277,10 @@ pub(crate) const STEADY_CONTACT_MS: u64 = 60_000;
 pub const EXPIRED_PER_BATCH: usize = 256;
 /// Conditions in the filter of a scan. Each parses its path of every document that is examined.
 pub(crate) const FILTER_CONDITIONS_MAX: usize = 8;
+/// The values of an `in` condition, and the paths that a scan may ask for.
+pub(crate) const FILTER_OPERANDS_MAX: usize = 100;
+/// The bytes of a string, or digits of a number, that decide its place in an order. They are part of the cursor.
+pub(crate) const ORDERED_BYTES_MAX: usize = 128;
 /// A page of a filtered scan ends once it has examined this many keys, or values of this size (bytes).
 pub(crate) const SCAN_EXAMINED_KEYS_MAX: usize = 10_000;
 pub(crate) const SCAN_EXAMINED_BYTES_MAX: usize = 64 << 20;

@@ -182,8 +182,8 @@ pub mod ops {
     pub use crate::ops::journal::JournalSettings;
     pub use crate::ops::patch::{Patch, PatchError};
     pub use crate::ops::{
-        Backend, Change, Filter, FilterError, Guard, Lookup, PrefixDelete, Range, Read, RenewalError, Runtime, Scan, Swap, Verdict,
-        Walk, Write, WriteOptions,
+        Backend, Change, Filter, FilterError, Guard, Lookup, Match, PrefixDelete, Projection, Range, Read, RenewalError, Runtime,
+        Scan, Swap, Verdict, Walk, Write, WriteOptions,
     };
 }
 

@@ -82,6 +82,70 @@ async fn every_client_filters_and_reverses_a_scan() {
     assert!(db.scan("").filter("a", Comparison::Less, true).next().await.is_err());
 }
 
+/// Ticket `n` is open if `n` is even. Their keys sort in another order than their times.
+async fn put_tickets(db: &Db) {
+    for number in 0..12 {
+        let status = if number % 2 == 0 { "open" } else { "closed" };
+        let mut ticket = json!({"status": status, "created": number, "tags": [format!("tag{}", number % 3)], "age": "31"});
+        if number < 4 {
+            ticket["owner"] = json!({"name": "ada", "room": number});
+        }
+        db.put_json(format!("ticket:{number}"), &ticket).await.unwrap();
+    }
+}
+
+#[tokio::test]
+async fn every_client_orders_documents_and_returns_some_of_their_fields() {
+    let (cluster, http) = start("ranges-order").await;
+    let db = connect(&cluster).await;
+    put_tickets(&db).await;
+    let keys = [10, 8, 6, 4, 2, 0].map(|number| format!("ticket:{number}"));
+
+    let query = "/keys?prefix=ticket:&where=status+in+%5B%22open%22,%22held%22%5D&order=created&reverse&limit=4";
+    assert_eq!(all(&pages(&http, "GET", query).await, "keys"), keys.clone().map(Value::from));
+    let entries = all(&pages(&http, "GET", &format!("{query}&fields=created,owner.room")).await, "entries");
+    assert_eq!(
+        [&entries[0]["value"], &entries[4]["value"]],
+        [&json!({"created": 10}), &json!({"created": 2, "owner": {"room": 2}})]
+    );
+
+    let line = r#"scan ticket: --where status="open" --order created --reverse"#;
+    assert_eq!(run(&cluster, line, 0).await.0, keys.join("\n"));
+    assert_eq!(run(&cluster, &format!("{line} --fields created -l 1"), 0).await.0, "ticket:10\t{\"created\":10}");
+
+    let newest = || db.scan("ticket:").filter("status", Comparison::In, ["open", "held"]).order_by("created").reverse();
+    let mut scan = newest().fields(["created"]).entries::<Value>();
+    assert_eq!(scan.next().await.unwrap().unwrap().values, [json!({"created": 10})]);
+    assert_eq!(newest().before(scan.cursor()).next().await.unwrap().unwrap(), keys[1]);
+
+    for query in ["order=created&after=ticket:1", "order=a..b", "fields=", "count&order=created", "count&limit=1", "counted=1"] {
+        http.call(&format!("GET /keys?{query}"), "", 400).await;
+    }
+}
+
+#[tokio::test]
+async fn every_client_counts_documents_and_learns_why_none_can_match() {
+    let (cluster, http) = start("ranges-count").await;
+    let db = connect(&cluster).await;
+    put_tickets(&db).await;
+
+    let count = async |query: &str| http.get(&format!("/keys?prefix=ticket:&count&{query}")).await.ok().json();
+    assert_eq!(count("where=tags+has+%22tag0%22&where=owner+missing").await, json!({"count": 2}));
+    assert_eq!(count("after=ticket:7&counted=100").await, json!({"count": 102}));
+    assert_eq!(run(&cluster, "scan ticket: --count", 0).await, ("12".into(), String::new()));
+    assert_eq!(run(&cluster, "scan ticket: --count --json --where created>99", 0).await, (r#"{"count":0}"#.into(), String::new()));
+    let mut scan = db.scan("ticket:").filter("tags", Comparison::Has, "tag0").exists("owner").missing("closed");
+    assert_eq!(scan.count().await.unwrap(), 2);
+
+    let page = http.get("/keys?where=age%3E30").await.ok().json();
+    assert_contains(page["note"].as_str().unwrap(), &["(12)", "a number at age", "--parse"]);
+    assert_contains(count("where=Status=%22open%22").await["note"].as_str().unwrap(), &["some have status"]);
+    assert_contains(&run(&cluster, r#"scan --where tags="tag0""#, 0).await.1, &["nothing matches", "`has`"]);
+    let mut scan = db.scan("ticket:").order_by("owner");
+    assert_eq!(scan.next().await.unwrap(), None);
+    assert_contains(&scan.note().unwrap(), &["an object"]);
+}
+
 #[tokio::test]
 async fn a_page_of_large_values_ends_early_and_loses_none() {
     let (_cluster, http) = start("ranges-large").await;

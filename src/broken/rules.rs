@@ -1041,6 +1041,8 @@ rules! {
     CompactorNeverGivesWay("compactor_never_gives_way", "ops", Gate),
     /// A proposer does not sync what it has read once one other replica has the same.
     OneReplicaConfirms("one_replica_confirms", "peer", Gate),
+    /// An ordered page sorts the matches with the first keys, instead of finding the first of all matches.
+    OrderKeepsFirstKeys("order_keeps_first_keys", "ops", Gate),
     /// Without hedging, a read waits for a silent owner until its timeout.
     ReadAwaitsSilentOwner("read_awaits_silent_owner", "peer", Gate),
     /// A driver sends messages and responses without waiting for the WAL.

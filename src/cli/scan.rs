@@ -8,8 +8,8 @@ use crate::client::Client;
 use crate::limits::SCAN_PAGE_KEYS_MAX;
 use crate::message::folders::Direction;
 use crate::message::{Found, Manifest, Value, key_name};
-use crate::ops::{Filter, Range, Read, Retry, Scan, Walk};
-use crate::vclock::SignedContext;
+use crate::ops::{Filter, Match, Projection, Range, Read, Retry, Scan, Walk};
+use crate::vclock::{Path, SignedContext};
 use crate::wire::escaped;
 use bytes::Bytes;
 use serde_json::json;
@@ -32,7 +32,7 @@ pub struct Args {
     #[arg(default_value = "")]
     prefix: OsString,
     /// List the keys of the serial Redis port, which have no order
-    #[arg(long, conflicts_with_all = ["after", "before", "reverse", "conditions"], conflicts_with_all = SHARDED_FLAGS)]
+    #[arg(long, conflicts_with_all = ["after", "before", "reverse", "conditions", "order", "fields", "count"], conflicts_with_all = SHARDED_FLAGS)]
     serial: bool,
     #[command(flatten)]
     db: Database,
@@ -48,9 +48,18 @@ pub struct Args {
     /// List the keys in descending order
     #[arg(long)]
     reverse: bool,
-    /// List only the documents that meet this condition, such as 'total>=100' or 'status="open"'; repeat it for up to 8
+    /// List only the documents that meet this condition, such as 'total>=100', 'status in ["open","held"]', 'tags has "bug"' or 'closed missing'; repeat it for up to 8
     #[arg(long = "where", value_name = "CONDITION")]
     conditions: Vec<String>,
+    /// Order the documents by the field at this path, and leave out those without it
+    #[arg(long, value_name = "PATH", conflicts_with_all = ["after", "before"])]
+    order: Option<String>,
+    /// Print only the number of keys
+    #[arg(long, help_heading = "Output", conflicts_with_all = ["limit", "order", "values", "fields"])]
+    count: bool,
+    /// Also print these paths of each document
+    #[arg(long, help_heading = "Output", value_name = "PATH,PATH", value_delimiter = ',')]
+    fields: Vec<String>,
     /// Also print each value, after a tab (multi-line text as a JSON string)
     #[arg(long, help_heading = "Output")]
     values: bool,
@@ -71,34 +80,22 @@ pub(super) async fn run_with_client(args: Args, client: &Client, json: bool) -> 
     }
 
     let range = range_of(&args, json)?;
-    let mut remaining = limit;
     let mut walk = Walk::of(range.scan.clone());
+    let count = if args.count {
+        let count = walk.count(client, &range).await?;
+        output::print_line(if json { json!({ "count": count }) } else { json!(count) })?;
+        count
+    } else {
+        list(&mut walk, client, &range, limit, json).await?
+    };
 
-    while remaining > 0
-        && let Some(scan) = &mut walk.rest
-    {
-        scan.page_keys = remaining.min(SCAN_PAGE_KEYS_MAX as u64) as u32;
-        let mut text = Vec::new();
-        let count = if !args.values && args.conditions.is_empty() {
-            let keys = walk.keys(client).await?.unwrap_or_default();
-            keys.iter().for_each(|key| show_key(key, &mut text, json));
-            keys.len()
-        } else {
-            let entries = walk.entries(client, &range).await?.unwrap_or_default();
-            for (key, found) in &entries {
-                if args.values { show_value(key_name(key), found, &mut text, json) } else { show_key(key, &mut text, json) }
-            }
-            entries.len()
-        };
-
-        walk.retry = Retry::for_up_to(PATIENCE);
-        remaining = remaining.saturating_sub(count as u64);
-        output::print_escaping_json(&text)?;
+    if let Some(note) = walk.diagnosis.note(&range.filter) {
+        output::eprint_line(format!("nothing matches: {note}"));
     }
-
-    let is_narrowed = !args.after.is_empty() || args.before.is_some() || !args.conditions.is_empty();
-    let has_no_match = limit > 0 && remaining == limit && !is_narrowed;
-    if has_no_match
+    let is_narrowed = !args.after.is_empty() || args.before.is_some() || !range.filter.is_empty();
+    if limit > 0
+        && count == 0
+        && !is_narrowed
         && !json
         && let Some(hint) = serial_keys::hint(client, "scan", args.db.id).await
     {
@@ -107,11 +104,47 @@ pub(super) async fn run_with_client(args: Args, client: &Client, json: bool) -> 
     Ok(())
 }
 
+/// Prints up to `limit` keys, and returns their number.
+async fn list(walk: &mut Walk, client: &Client, range: &Range, limit: u64, json: bool) -> Result<u64, Exit> {
+    let shows_values = range.projection != Projection::Nothing;
+    let mut remaining = limit;
+    while remaining > 0
+        && let Some(scan) = &mut walk.rest
+    {
+        scan.page_keys = remaining.min(SCAN_PAGE_KEYS_MAX as u64) as u32;
+        let mut text = Vec::new();
+        let count = if !shows_values && range.filter.is_empty() {
+            let keys = walk.keys(client).await?.unwrap_or_default();
+            keys.iter().for_each(|key| show_key(key, &mut text, json));
+            keys.len()
+        } else {
+            let entries = walk.entries(client, range).await?.unwrap_or_default();
+            for Match { key, found, .. } in &entries {
+                if shows_values { show_value(key_name(key), found, &mut text, json) } else { show_key(key, &mut text, json) }
+            }
+            entries.len()
+        };
+
+        walk.retry = Retry::for_up_to(PATIENCE);
+        remaining = remaining.saturating_sub(count as u64);
+        output::print_escaping_json(&text)?;
+    }
+    Ok(limit - remaining)
+}
+
 fn range_of(args: &Args, json: bool) -> Result<Range, Exit> {
     let mut filter = Filter::default();
     for condition in &args.conditions {
         filter.parse(condition).map_err(|error| Exit::new(Exit::USAGE, format!("--where '{condition}': {error}")))?;
     }
+    if let Some(path) = &args.order {
+        filter.order_by(Path::parse(path).map_err(|error| Exit::new(Exit::USAGE, format!("--order '{path}': {error}")))?);
+    }
+    let projection = match (&args.fields[..], args.values) {
+        ([], false) => Projection::Nothing,
+        ([], true) => Projection::Whole,
+        (paths, _) => Projection::of(paths).map_err(|reason| Exit::new(Exit::USAGE, format!("--fields: {reason}")))?,
+    };
 
     let read = args.flags.read_of(Bytes::new())?;
     let prefix = args.db.id.key(sharded_name(&args.prefix)?.as_bytes());
@@ -121,8 +154,8 @@ fn range_of(args: &Args, json: bool) -> Result<Range, Exit> {
     let scan = scan.between(bound(&args.after), bound(args.before.as_deref().unwrap_or_default()), direction);
 
     // Only JSON lines show a context.
-    let read = Read { wants_context: json && args.values, ..read };
-    Ok(Range { filter, read, ..Range::of(scan) })
+    let read = Read { wants_context: json && projection != Projection::Nothing, ..read };
+    Ok(Range { filter, projection, read, ..Range::of(scan) })
 }
 
 fn show_key(key: &[u8], out: &mut Vec<u8>, json: bool) {

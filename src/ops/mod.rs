@@ -46,12 +46,12 @@ pub use crate::backend::{Backend, Runtime};
 pub(crate) use crate::backend::{Retry, invalid, is_transient, unexpected, unexpected_reply};
 pub(crate) use crate::message::Part;
 pub use crate::message::plain_write::Change;
-pub use filter::{Comparison, Filter, FilterError};
+pub use filter::{Comparison, Filter, FilterError, Projection};
 pub use follower::{FeedBackend, FollowedPage, Follower};
 #[cfg(feature = "server")]
 pub use partition_copy::{CopiedPage, PartitionCopy};
 pub use prefix_delete::{DeletedPage, PrefixDelete};
-pub use range::Range;
+pub use range::{Match, Range};
 pub(crate) use read::{Consistency, check_no_object, explain};
 pub use read::{Lookup, Read};
 pub use renewal::{Renewal, RenewalError};

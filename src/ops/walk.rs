@@ -3,18 +3,21 @@
 //! A [`Scan`] is a position, and fetches the page there. A [`Walk`] moves it on, and repeats a page that has failed. It holds no
 //! page itself, so its caller's memory is that of one page: the peers bound its keys in bytes, and a [`Range`] its values.
 
-use super::{Backend, DeletedPage, PrefixDelete, Range, Retry, Scan};
-use crate::message::{Failure, Found};
+use super::filter::Diagnosis;
+use super::{Backend, DeletedPage, Match, PrefixDelete, Range, Retry, Scan};
+use crate::message::Failure;
 use bytes::Bytes;
 
 /// Its methods return the next page, or `None` after the last. A page may be short or empty although others follow. After a failure
 /// or a cancellation, the next call fetches the same page.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct Walk {
     /// The position of the next page, if there is one.
     pub(crate) rest: Option<Scan>,
     /// Each page gets these retries anew.
     pub(crate) retry: Retry,
+    /// That of all pages so far.
+    pub(crate) diagnosis: Diagnosis,
 }
 
 impl Walk {
@@ -24,7 +27,7 @@ impl Walk {
     }
 
     pub(crate) fn retrying(scan: Scan, retry: Retry) -> Walk {
-        Walk { rest: Some(scan), retry }
+        Walk { rest: Some(scan), retry, diagnosis: Diagnosis::default() }
     }
 
     pub async fn keys(&mut self, backend: &impl Backend) -> Result<Option<Vec<Bytes>>, Failure> {
@@ -32,9 +35,28 @@ impl Walk {
     }
 
     /// The keys that meet the filter of `range`, with their values. The walk's position takes the place of the range's.
-    pub async fn entries(&mut self, backend: &impl Backend, range: &Range) -> Result<Option<Vec<(Bytes, Found)>>, Failure> {
-        let fetch = |scan| async move { Range { scan, ..range.clone() }.page(backend).await.map(|page| (page.entries, page.next)) };
-        self.step(backend, fetch).await
+    pub async fn entries(&mut self, backend: &impl Backend, range: &Range) -> Result<Option<Vec<Match>>, Failure> {
+        let fetch = |scan| async move {
+            let page = Range { scan, ..range.clone() }.page(backend).await?;
+            Ok(((page.matches, page.diagnosis), page.next))
+        };
+        let Some((matches, diagnosis)) = self.step(backend, fetch).await? else { return Ok(None) };
+        self.diagnosis.merge(diagnosis);
+        Ok(Some(matches))
+    }
+
+    /// The number of all further keys that meet the filter of `range`.
+    pub async fn count(&mut self, backend: &impl Backend, range: &Range) -> Result<u64, Failure> {
+        let fetch = |scan| async move {
+            let part = Range { scan, ..range.clone() }.count(backend).await?;
+            Ok(((part.count, part.diagnosis), part.next))
+        };
+        let mut sum = 0;
+        while let Some((count, diagnosis)) = self.step(backend, fetch).await? {
+            self.diagnosis.merge(diagnosis);
+            sum += count;
+        }
+        Ok(sum)
     }
 
     /// Deletes the keys of the page, as a [`PrefixDelete`] does.

@@ -13,6 +13,7 @@ use bytes::Bytes;
 use henge::message::{Body, FailureKind, Quorum};
 use henge::unstable::message::{Direction, Operation, TransactionRequest};
 use henge::unstable::ops::{Backend, Change, Filter, Range, Scan, Write, WriteOptions};
+use henge::unstable::vclock::Path;
 
 fn start_cluster(seed: u64, peers: usize, print_trace: bool) -> World {
     start(Plan { redis: Some(RedisPlan::default()), ..transactions::plan(seed, peers) }, print_trace)
@@ -88,6 +89,35 @@ pub(super) fn scans_equal_the_model(seed: u64, print_trace: bool) -> Vec<Violati
             expect_keys(&mut world, 0, Range { page_bytes, ..Range::of(scan) }, &expected);
             expected.reverse();
         }
+    }
+    finish(world)
+}
+
+/// Pages in the order of a field equal the model, although one owner has only the earlier value of each document.
+pub(super) fn orders_equal_the_model(seed: u64, print_trace: bool) -> Vec<Violation> {
+    let mut world = start_cluster(seed, 4, print_trace);
+    let document = |rank: u64| Change::Put(Body::Json(format!(r#"{{"rank":{rank}}}"#).into()));
+    for number in 0..12 {
+        write(&mut world, 0, &format!("k{number}"), document(number), Quorum::All);
+    }
+    put(&mut world, "k without a rank");
+
+    block_applies(&mut world, |_, to, _| to == 3);
+    let mut model = Vec::from_iter((0..12).map(|number| (number * 7 % 5, format!("k{number}"))));
+    for (rank, key) in &model {
+        write(&mut world, 0, key, document(*rank), Quorum::Default);
+    }
+    model.sort();
+
+    let mut filter = Filter::default();
+    filter.order_by(Path::parse("rank").expect("a path"));
+    let mut expected = Vec::from_iter(model.into_iter().map(|(_, key)| key));
+    for direction in [Direction::Forward, Direction::Reverse] {
+        for (page_keys, page_bytes) in [(5, 1 << 20), (1_000, 200)] {
+            let scan = Scan { page_keys, direction, ..Scan::of("k".into()) };
+            expect_keys(&mut world, 3, Range { filter: filter.clone(), page_bytes, ..Range::of(scan) }, &expected);
+        }
+        expected.reverse();
     }
     finish(world)
 }

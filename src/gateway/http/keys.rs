@@ -1,4 +1,4 @@
-//! `/keys`: pages of the keys that have a prefix, optionally with their values, and the delete of such a page.
+//! `/keys`: pages of the keys that have a prefix, optionally with their values, their count, and the delete of a page.
 
 use super::batch::EntryResult;
 use super::conditional::reject_preconditions;
@@ -14,7 +14,7 @@ use crate::gateway::json::KeyJson;
 use crate::limits::{KEY_BYTES_MAX, SCAN_PAGE_KEYS_MAX, VALUE_BYTES_MAX, scan_page_bytes, scan_working_bytes};
 use crate::message::DatabaseId;
 use crate::message::folders::Direction;
-use crate::ops::{DeletedPage, PrefixDelete, Range, Read, Scan};
+use crate::ops::{DeletedPage, PrefixDelete, Projection, Range, Read, Scan};
 use crate::server::Class;
 use axum::extract::{Extension, Request};
 use axum::http::{HeaderMap, StatusCode};
@@ -24,8 +24,12 @@ use serde::Serialize;
 
 /// Default page size of a listing, in keys.
 const LIMIT_DEFAULT: u64 = 100;
-const LIST_PARAMETERS: [&str; 11] =
-    ["prefix", "after", "before", "reverse", "limit", "values", WHERE, "r", "strict", "lww", "deadline"];
+const LIST_PARAMETERS: [&str; 15] = [
+    "prefix", "after", "before", "reverse", "limit", "values", "fields", WHERE, "order", "count", "counted", "r", "strict", "lww",
+    "deadline",
+];
+/// The greatest count that every reader of JSON keeps exact.
+const COUNTED_MAX: u64 = 1 << 53;
 
 #[derive(Serialize)]
 struct Listed {
@@ -35,8 +39,24 @@ struct Listed {
     /// The number of values that were read for the page.
     #[serde(skip_serializing_if = "Option::is_none")]
     examined: Option<usize>,
+    /// Why no value could meet the filter.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    note: Option<String>,
     #[serde(flatten)]
     rest: Rest,
+}
+
+/// It has either the count, or a part of it and the URL that goes on.
+#[derive(Serialize, Default)]
+struct Count {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    count: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    at_least: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    next: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    note: Option<String>,
 }
 
 #[derive(Serialize)]
@@ -60,52 +80,89 @@ struct Rest {
 
 impl Rest {
     fn of(scan: Option<Scan>, query: &Query) -> Rest {
-        let next = scan.as_ref().map(|Scan { after, direction, page_keys, .. }| {
-            let name = if *direction == Direction::Forward { "after" } else { "before" };
-            let others = query.encode_without(&[name, "limit"]);
-            format!("/keys?{name}={}&limit={page_keys}{others}", percent_encode(after, NON_ALPHANUMERIC))
-        });
+        let next = scan.as_ref().map(|scan| url_at(scan, query, "limit", scan.page_keys.into()));
         Rest { more: next.is_some(), next, cursor: scan.map(|scan| KeyJson::new(&scan.after)) }
     }
+}
+
+/// The URL of the query at another position, and with this value of one parameter.
+fn url_at(Scan { after, direction, .. }: &Scan, query: &Query, parameter: &str, value: u64) -> String {
+    let name = if *direction == Direction::Forward { "after" } else { "before" };
+    let others = query.encode_without(&[name, parameter]);
+    format!("/keys?{name}={}&{parameter}={value}{others}", percent_encode(after, NON_ALPHANUMERIC))
 }
 
 pub(super) async fn list(Extension(state): Extension<AppState>, request: Request) -> HandlerResult {
     let query = Query::parse(request.uri().query(), &LIST_PARAMETERS)?;
     reject_context(request.headers())?;
-    list_page(&state, &query).await
+    let range = range_of(&query)?;
+    if query.flag("count")? { count(&state, &query, range).await } else { list_page(&state, &query, range).await }
 }
 
-async fn list_page(state: &AppState, query: &Query) -> HandlerResult {
+fn range_of(query: &Query) -> Result<Range, Problem> {
     let filter = query.filter()?;
-    let wants_values = query.flag("values")?;
-    let read = Read { wants_context: wants_values, ..query.read_of(Bytes::new())? };
+    let projection = query.projection()?;
+    let read = Read { wants_context: projection != Projection::Nothing, ..query.read_of(Bytes::new())? };
 
     let direction = if query.flag("reverse")? { Direction::Reverse } else { Direction::Forward };
     let page_keys = limit(query, LIMIT_DEFAULT)?;
     let scan = Scan { page_keys, r: read.r, deadline_ms: read.deadline_ms, ..Scan::of(key_parameter(query, "prefix")?) };
-    let scan = scan.between(key_parameter(query, "after")?, key_parameter(query, "before")?, direction);
+    // The cursor of an order is longer than its key.
+    let bound = |name| if filter.has_order() { Ok(query.bytes(name).into()) } else { key_parameter(query, name) };
+    let scan = scan.between(bound("after")?, bound("before")?, direction);
+    Ok(Range { scan, filter, projection, read, page_bytes: VALUE_BYTES_MAX })
+}
 
-    if !wants_values && filter.is_empty() {
-        let page = scan.page(state.backend()).await?;
+/// The memory that reading a range takes, in bytes. The last value of a page may take as much as the others together.
+fn working_bytes(range: &Range) -> usize {
+    let page_keys = range.scan.page_keys as usize;
+    let gathered = if range.filter.has_order() { page_keys * KEY_BYTES_MAX } else { 0 };
+    scan_page_bytes(page_keys) + 2 * VALUE_BYTES_MAX + gathered
+}
+
+async fn list_page(state: &AppState, query: &Query, range: Range) -> HandlerResult {
+    reject_parameters(query, &["counted"], "only a count takes")?;
+    let wants_values = range.projection != Projection::Nothing;
+    if !wants_values && range.filter.is_empty() {
+        let page = range.scan.page(state.backend()).await?;
         let keys = page.keys.iter().map(|key| KeyJson::new(key)).collect();
-        return Ok(json_response(
-            StatusCode::OK,
-            &Listed { keys, entries: None, examined: None, rest: Rest::of(page.next, query) },
-        ));
+        let listed = Listed { keys, entries: None, examined: None, note: None, rest: Rest::of(page.next, query) };
+        return Ok(json_response(StatusCode::OK, &listed));
     }
 
-    // The last value may take as much as the others together.
-    let _memory = state.ledger().take(Class::Pages, scan_page_bytes(page_keys as usize) + 2 * VALUE_BYTES_MAX).await?;
-    let range = Range { scan, filter, read, page_bytes: VALUE_BYTES_MAX };
+    let _memory = state.ledger().take(Class::Pages, working_bytes(&range)).await?;
     let page = range.page(state.backend()).await?;
-    let entries = page.entries.iter().map(|(key, found)| EntryResult::found(key, found, range.read.last_writer_wins));
+    let entries = page.matches.iter().map(|entry| EntryResult::found(&entry.key, &entry.found, range.read.last_writer_wins));
     let listed = Listed {
-        keys: page.entries.iter().map(|(key, _)| KeyJson::new(key)).collect(),
+        keys: page.matches.iter().map(|entry| KeyJson::new(&entry.key)).collect(),
         entries: wants_values.then(|| entries.collect()),
-        examined: Some(page.examined),
+        examined: Some(page.diagnosis.examined),
+        note: page.diagnosis.note(&range.filter),
         rest: Rest::of(page.next, query),
     };
     Ok(json_response(StatusCode::OK, &listed))
+}
+
+async fn count(state: &AppState, query: &Query, range: Range) -> HandlerResult {
+    reject_parameters(query, &["limit", "values", "fields", "order"], "a count takes no")?;
+    let earlier = query.number("counted", 0, COUNTED_MAX, "a number of keys")?.unwrap_or(0);
+
+    let _memory = state.ledger().take(Class::Pages, working_bytes(&range)).await?;
+    let counted = range.count(state.backend()).await?;
+    let sum = earlier + counted.count;
+    let note = counted.diagnosis.note(&range.filter).filter(|_| sum == 0);
+    let count = match counted.next {
+        None => Count { count: Some(sum), note, ..Count::default() },
+        Some(scan) => Count { at_least: Some(sum), next: Some(url_at(&scan, query, "counted", sum)), note, ..Count::default() },
+    };
+    Ok(json_response(StatusCode::OK, &count))
+}
+
+fn reject_parameters(query: &Query, names: &[&str], reason: &str) -> Result<(), Problem> {
+    match names.iter().find(|name| query.text(name).is_some()) {
+        Some(name) => Err(Problem::new(Kind::BadQuery, format!("{reason} {name}")).next(format!("omit {name}"))),
+        None => Ok(()),
+    }
 }
 
 pub(super) async fn delete(Extension(state): Extension<AppState>, request: Request) -> HandlerResult {

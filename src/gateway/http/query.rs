@@ -5,7 +5,8 @@ use super::problem::{Kind, Problem};
 use crate::base::query_string;
 use crate::limits::{REPLICAS_MAX, REQUEST_DEADLINE_MS_MAX, TTL_MS_MAX};
 use crate::message::{Expiry, Quorum};
-use crate::ops::{Consistency, Filter, Read};
+use crate::ops::{Consistency, Filter, Projection, Read};
+use crate::vclock::Path;
 use bytes::Bytes;
 use percent_encoding::{NON_ALPHANUMERIC, percent_encode};
 use std::fmt::Display;
@@ -62,16 +63,29 @@ impl Query {
         self.find(name).and_then(|value| value.clone()).unwrap_or_default()
     }
 
-    /// The conditions of the `where` parameters.
+    /// The conditions of the `where` parameters, and the `order`.
     pub(super) fn filter(&self) -> Result<Filter, Problem> {
-        const USAGE: &str = r#"write a path, one of = != < <= > >=, and a JSON value, such as total>=100 or status="open""#;
+        const USAGE: &str =
+            r#"write a path, an operator and a JSON value, as in total>=100, status="open", tags has "bug" or closed missing"#;
         let mut filter = Filter::default();
         for (number, (_, value)) in (1..).zip(self.pairs.iter().filter(|(name, _)| name == WHERE)) {
             let refuse = |reason: &dyn Display| bad_query(format!("condition {number} is invalid: {reason}")).next(USAGE);
             let text = str::from_utf8(value.as_deref().unwrap_or_default()).map_err(|error| refuse(&error))?;
             filter.parse(text).map_err(|error| refuse(&error))?;
         }
+
+        if let Some(text) = self.text("order") {
+            filter.order_by(Path::parse(&text).map_err(|_| self.invalid_value("order", &text, "a dotted path"))?);
+        }
         Ok(filter)
+    }
+
+    /// The part of each value that `fields` and `values` ask for.
+    pub(super) fn projection(&self) -> Result<Projection, Problem> {
+        let wants_values = self.flag("values")?;
+        let Some(text) = self.text("fields") else { return Ok(if wants_values { Projection::Whole } else { Projection::Nothing }) };
+        Projection::of(text.split(','))
+            .map_err(|reason| bad_query(format!("fields is invalid: {reason}")).next("give dotted paths, separated by commas"))
     }
 
     /// The query string without these parameters. Each of the others comes after an ampersand.

@@ -1,20 +1,28 @@
-//! Conditions on the fields of a document, such as `total>=100`.
+//! Conditions on the fields of a document, such as `total>=100`, and the order of the documents by one field.
 
+mod diagnosis;
+mod field;
 mod number;
 mod parse;
+mod projection;
+mod scalar;
 #[cfg(test)]
 mod tests;
 
-use crate::broken::mutant;
-use crate::limits::FILTER_CONDITIONS_MAX;
+pub(crate) use diagnosis::Diagnosis;
+pub use projection::Projection;
+
+use crate::limits::{FILTER_CONDITIONS_MAX, FILTER_OPERANDS_MAX};
+use crate::message::folders::Direction;
 use crate::message::{Conflict, Found, Value};
 use crate::vclock::{Path, json_text};
-use number::Number;
+use field::Field;
+use scalar::Scalar;
 use serde_json::value::RawValue;
 use std::cmp::Ordering;
 
 /// How [`Scan::filter`](crate::Scan::filter) compares a field with a value. Numbers compare by their exact value, and strings by
-/// their bytes. A field of another type is only `NotEqual`, and a missing one meets no condition.
+/// their bytes. A field of another type is only `NotEqual`, and a missing one meets no comparison.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub enum Comparison {
@@ -30,25 +38,33 @@ pub enum Comparison {
     Greater,
     /// `>=`
     GreaterOrEqual,
+    /// The field equals one of up to 100 values, which are given as a list.
+    In,
+    /// The field is an array or a set with this member.
+    Has,
 }
 
-/// Conditions that must all hold. The default has none.
+/// Conditions that must all hold, and an order. The default has neither.
 #[derive(Clone, Debug, Default)]
-pub struct Filter(Vec<FieldCondition>);
+pub struct Filter {
+    conditions: Vec<Condition>,
+    /// The condition that a document has a place in the order.
+    order: Option<Condition>,
+}
 
 #[derive(Clone, Debug)]
-struct FieldCondition {
+struct Condition {
     path: Path,
-    comparison: Comparison,
-    operand: Scalar,
+    test: Test,
 }
 
-#[derive(Clone, PartialEq, Debug)]
-enum Scalar {
-    Null,
-    Bool(bool),
-    Number(Number),
-    String(String),
+#[derive(Clone, Debug)]
+enum Test {
+    /// Only [`Comparison::In`] has other than one operand.
+    Compare(Comparison, Vec<Scalar>),
+    Exists,
+    Missing,
+    IsScalar,
 }
 
 /// Why a condition was refused.
@@ -61,115 +77,135 @@ pub enum FilterError {
     Malformed { position: usize, reason: String },
     #[error("expected a JSON number, a string in double quotes, true, false or null")]
     NotAScalar,
+    #[error(r#"expected a JSON array of at most {FILTER_OPERANDS_MAX} numbers, strings, booleans or nulls, such as ["a","b"]"#)]
+    NotAList,
     #[error("true, false and null have no order, so compare them with = or !=")]
     Unordered,
 }
 
 impl Filter {
-    /// Adds a condition, which compares the field at a path with the JSON text of a scalar.
+    /// Adds a condition, which compares the field at a path with JSON text.
     pub(crate) fn add(&mut self, path: Path, comparison: Comparison, json: &str) -> Result<(), FilterError> {
-        if self.0.len() == FILTER_CONDITIONS_MAX {
-            return Err(FilterError::TooManyConditions);
-        }
+        let json = serde_json::from_str(json).ok().map(RawValue::get);
+        let operands = if comparison == Comparison::In {
+            let elements = json.and_then(|json| json_text::elements(json.as_bytes()));
+            let elements = elements.filter(|elements| elements.len() <= FILTER_OPERANDS_MAX);
+            elements.and_then(|elements| elements.into_iter().map(Scalar::of).collect()).ok_or(FilterError::NotAList)?
+        } else {
+            vec![json.and_then(Scalar::of).ok_or(FilterError::NotAScalar)?]
+        };
 
-        let raw: &RawValue = serde_json::from_str(json).map_err(|_| FilterError::NotAScalar)?;
-        let operand = Scalar::of(raw.get()).ok_or(FilterError::NotAScalar)?;
-        if matches!(operand, Scalar::Null | Scalar::Bool(_)) && !matches!(comparison, Comparison::Equal | Comparison::NotEqual) {
+        if comparison.is_bound() && matches!(operands[..], [Scalar::Null | Scalar::Bool(_)]) {
             return Err(FilterError::Unordered);
         }
-        self.0.push(FieldCondition { path, comparison, operand });
+        self.push(path, Test::Compare(comparison, operands))
+    }
+
+    /// Adds the condition that there is a field at a path, or that there is none.
+    pub(crate) fn add_presence(&mut self, path: Path, exists: bool) -> Result<(), FilterError> {
+        self.push(path, if exists { Test::Exists } else { Test::Missing })
+    }
+
+    fn push(&mut self, path: Path, test: Test) -> Result<(), FilterError> {
+        if self.conditions.len() == FILTER_CONDITIONS_MAX {
+            return Err(FilterError::TooManyConditions);
+        }
+        self.conditions.push(Condition { path, test });
         Ok(())
     }
 
+    /// Orders the documents by the scalar at a path, and leaves out those that have none there.
+    pub fn order_by(&mut self, path: Path) {
+        self.order = Some(Condition { path, test: Test::IsScalar });
+    }
+
+    pub(crate) fn has_order(&self) -> bool {
+        self.order.is_some()
+    }
+
+    /// True if every key passes, in the order of the keys.
     pub(crate) fn is_empty(&self) -> bool {
-        self.0.is_empty()
+        self.all_conditions().next().is_none()
     }
 
-    /// Tests the whole value of a key. A condition holds if any sibling at its path meets it, but of several whole objects, one must
-    /// meet all the conditions on their fields.
+    fn all_conditions(&self) -> impl Iterator<Item = &Condition> {
+        self.conditions.iter().chain(&self.order)
+    }
+
+    /// Tests the whole value of a key. A condition holds if any sibling at its path meets it. But one sibling must meet all the bounds
+    /// of a path, and of several whole objects, one must meet all the conditions on their fields.
     pub fn matches(&self, found: &Found) -> bool {
-        let holds_in_one = |conflict: &Conflict| {
-            let is_object = |value: &&Value| matches!(value, Value::Json(json) if json.starts_with(b"{"));
-            let Ok(path) = Path::parse(&conflict.path) else { return true };
-            let meets_all =
-                |value| self.0.iter().all(|condition| !path.contains(&condition.path) || condition.holds_in(value, &path));
-            conflict.values.iter().filter(is_object).count() < 2 || conflict.values.iter().any(meets_all)
+        let holds = |condition: &Condition| {
+            let meets =
+                |field| if condition.is_bound() { self.is_within_bounds(&condition.path, field) } else { condition.accepts(field) };
+            Field::siblings(found, &condition.path).into_iter().any(meets)
         };
-        self.0.iter().all(|condition| condition.holds_for(found)) && found.conflicts.iter().all(holds_in_one)
+        self.all_conditions().all(holds) && found.conflicts.iter().all(|conflict| self.holds_in_one_object(conflict))
+    }
+
+    fn is_within_bounds(&self, path: &Path, field: Field<'_>) -> bool {
+        self.conditions.iter().filter(|other| other.is_bound() && other.path == *path).all(|bound| bound.accepts(field))
+    }
+
+    fn holds_in_one_object(&self, conflict: &Conflict) -> bool {
+        let is_object = |value: &&Value| matches!(value, Value::Json(json) if json.starts_with(b"{"));
+        let Ok(path) = Path::parse(&conflict.path) else { return true };
+        let meets_all = |value| {
+            let mut inner = self.all_conditions().filter(|condition| path.contains(&condition.path));
+            inner.all(|condition| condition.accepts(Field::in_value(value, &path, &condition.path)))
+        };
+        conflict.values.iter().filter(is_object).count() < 2 || conflict.values.iter().any(meets_all)
+    }
+
+    /// The [term](Scalar::term) by which a value is ordered, which is empty without an order. `None` unless the value matches. Of
+    /// siblings, it is the first in this direction that is within the bounds.
+    pub(crate) fn term_if_matching(&self, found: &Found, direction: Direction) -> Option<Vec<u8>> {
+        if !self.matches(found) {
+            return None;
+        }
+        let Some(Condition { path, .. }) = &self.order else { return Some(Vec::new()) };
+
+        let fields = Field::siblings(found, path).into_iter().filter(|field| self.is_within_bounds(path, *field));
+        let terms = fields.filter_map(Field::scalar).map(|scalar| scalar.term());
+        if direction == Direction::Forward { terms.min() } else { terms.max() }
     }
 }
 
-impl FieldCondition {
-    fn holds_for(&self, found: &Found) -> bool {
-        if found.value.as_ref().is_some_and(|value| self.holds_in(value, &Path::ROOT)) {
-            return true;
-        }
-
-        // That value omits the paths that have siblings.
-        mutant!(FilterIgnoresSiblings, return false);
-        found.conflicts.iter().any(|conflict| match Path::parse(&conflict.path) {
-            Ok(path) if path.contains(&self.path) => conflict.values.iter().any(|value| self.holds_in(value, &path)),
-            _ => false,
-        })
+impl Condition {
+    fn is_bound(&self) -> bool {
+        matches!(self.test, Test::Compare(comparison, _) if comparison.is_bound())
     }
 
-    /// `value` is at `ancestor` of the condition's path.
-    fn holds_in(&self, value: &Value, ancestor: &Path) -> bool {
-        let json = match value {
-            Value::Json(json) | Value::Counter(json) => &json[..],
-            // A set appears in its document as an array.
-            Value::Set(_) => b"[]",
-            Value::Bytes(_) | Value::Typed(_) => return false,
-        };
-        let Ok(json) = str::from_utf8(json) else { return false };
-        let field = self.path.segments_below(ancestor).iter().try_fold(json, |json, name| child(json, name));
-        field.is_some_and(|field| self.comparison.accepts(Scalar::of(field).and_then(|field| field.compare(&self.operand))))
-    }
-}
-
-/// The text of an object's member or an array's element.
-fn child<'a>(json: &'a str, name: &str) -> Option<&'a str> {
-    match json.as_bytes().first()? {
-        b'{' => json_text::members(json.as_bytes())?.remove(name),
-        b'[' => {
-            let index: usize = name.parse().ok().filter(|index: &usize| index.to_string() == name)?;
-            json_text::elements(json.as_bytes())?.get(index).copied()
+    fn accepts(&self, field: Field<'_>) -> bool {
+        match (&self.test, field) {
+            (_, Field::Bytes) => false,
+            (test, Field::Missing) => matches!(test, Test::Missing),
+            (Test::Missing, _) => false,
+            (Test::Exists, _) => true,
+            (Test::IsScalar, _) => field.scalar().is_some(),
+            (Test::Compare(Comparison::Has, operands), _) => field.members().iter().any(|member| operands.contains(member)),
+            (Test::Compare(comparison, operands), _) => {
+                let scalar = field.scalar();
+                operands.iter().any(|operand| comparison.accepts(scalar.as_ref().and_then(|scalar| scalar.compare(operand))))
+            }
         }
-        _ => None,
     }
 }
 
 impl Comparison {
+    fn is_bound(self) -> bool {
+        matches!(self, Comparison::Less | Comparison::LessOrEqual | Comparison::Greater | Comparison::GreaterOrEqual)
+    }
+
     /// `order` is `None` if the two values differ, but have no order.
     fn accepts(self, order: Option<Ordering>) -> bool {
         match self {
-            Comparison::Equal => order == Some(Ordering::Equal),
+            Comparison::Equal | Comparison::In | Comparison::Has => order == Some(Ordering::Equal),
             Comparison::NotEqual => order != Some(Ordering::Equal),
             Comparison::Less => order.is_some_and(Ordering::is_lt),
             Comparison::LessOrEqual => order.is_some_and(Ordering::is_le),
             Comparison::Greater => order.is_some_and(Ordering::is_gt),
             Comparison::GreaterOrEqual => order.is_some_and(Ordering::is_ge),
-        }
-    }
-}
-
-impl Scalar {
-    /// `None` for an object or an array. Requires: the text is valid JSON, without surrounding spaces.
-    fn of(json: &str) -> Option<Scalar> {
-        match json.as_bytes().first()? {
-            b'{' | b'[' => None,
-            b'n' => Some(Scalar::Null),
-            b't' | b'f' => Some(Scalar::Bool(json == "true")),
-            b'"' => serde_json::from_str(json).ok().map(Scalar::String),
-            _ => Some(Scalar::Number(Number::of(json))),
-        }
-    }
-
-    fn compare(&self, other: &Scalar) -> Option<Ordering> {
-        match (self, other) {
-            (Scalar::Number(one), Scalar::Number(other)) => Some(one.compare(other)),
-            (Scalar::String(one), Scalar::String(other)) => Some(one.cmp(other)),
-            _ => (self == other).then_some(Ordering::Equal),
         }
     }
 }

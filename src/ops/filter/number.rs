@@ -1,5 +1,6 @@
 //! Compares JSON numbers exactly. As floats, two ids of 64 bits could be equal.
 
+use crate::limits::ORDERED_BYTES_MAX;
 use std::cmp::Ordering;
 
 /// The number 0.`digits` × 10^`exponent`, with a sign.
@@ -32,5 +33,16 @@ impl Number {
     pub fn compare(&self, other: &Number) -> Ordering {
         let magnitude = (self.exponent, &self.digits).cmp(&(other.exponent, &other.digits));
         self.sign.cmp(&other.sign).then(if self.sign == Ordering::Less { magnitude.reverse() } else { magnitude })
+    }
+
+    /// Bytes that sort as the numbers do, and that begin no other number's.
+    pub fn sortable_bytes(&self) -> Vec<u8> {
+        let biased_exponent = (self.exponent.cast_unsigned() ^ (1 << 127)).to_be_bytes();
+        let magnitude = biased_exponent.into_iter().chain(self.digits.bytes().take(ORDERED_BYTES_MAX)).chain([0]);
+        match self.sign {
+            Ordering::Less => [0].into_iter().chain(magnitude.map(|byte| !byte)).collect(),
+            Ordering::Equal => vec![1],
+            Ordering::Greater => [2].into_iter().chain(magnitude).collect(),
+        }
     }
 }

@@ -1,4 +1,4 @@
-//! The text of a condition: a dotted path, an operator and a JSON scalar, with optional spaces between them.
+//! The text of a condition: a dotted path, an operator and its JSON operand, if it has one. Only a word needs a space before it.
 
 use super::{Comparison, Filter, FilterError};
 use crate::vclock::{Path, PathError};
@@ -13,41 +13,95 @@ const OPERATORS: [(&str, Comparison); 7] = [
     (">=", Comparison::GreaterOrEqual),
     (">", Comparison::Greater),
 ];
+const WORDS: [(&str, Operator); 4] = [
+    ("in", Operator::Compare(Comparison::In)),
+    ("has", Operator::Compare(Comparison::Has)),
+    ("exists", Operator::Exists(true)),
+    ("missing", Operator::Exists(false)),
+];
 /// In a path, these need a backslash, as does a space at either end.
 const OPERATOR_CHARACTERS: [char; 4] = ['=', '!', '<', '>'];
+
+/// Each reading parses the whole condition.
+const READINGS_MAX: usize = 8;
 
 /// A character of a path, and its byte offset in the condition.
 type PathCharacter = (usize, char);
 
+/// A condition's text, cut at its operator.
+struct Parts<'a> {
+    /// The text before the operator.
+    path: &'a str,
+    operator: Operator,
+    operand: &'a str,
+}
+
+#[derive(Clone, Copy)]
+enum Operator {
+    Compare(Comparison),
+    Exists(bool),
+}
+
 impl Filter {
-    /// Adds a condition such as `status="open"`.
+    /// Adds a condition such as `status="open"`, `tags has "bug"` or `closed missing`.
     pub fn parse(&mut self, text: &str) -> Result<(), FilterError> {
-        let malformed = |offset: usize, reason: &str| FilterError::Malformed {
-            position: text[..offset].chars().count() + 1,
-            reason: reason.to_string(),
-        };
+        // A path may have any word, so each reading is tried. The error is that of the last.
+        let (_, path_end) = split_path(text);
+        let mut error = malformed(text, path_end, "expected one of = != < <= > >= in has exists missing");
+        for parts in at_symbol(text, path_end).into_iter().chain(at_words(text, path_end).take(READINGS_MAX)) {
+            match self.add_parts(text, parts) {
+                Err(other @ FilterError::Malformed { .. }) => error = other,
+                result => return result,
+            }
+        }
+        Err(error)
+    }
 
-        let (characters, path_end) = split_path(text);
-        let operator = OPERATORS.iter().find_map(|(name, comparison)| Some((text[path_end..].strip_prefix(name)?, *comparison)));
-        let (operand, comparison) = operator.ok_or_else(|| malformed(path_end, "expected one of = != < <= > >="))?;
-
+    fn add_parts(&mut self, text: &str, Parts { path, operator, operand }: Parts<'_>) -> Result<(), FilterError> {
+        let (characters, path_end) = split_path(path);
         let offset_of = |position: usize| characters.get(position - 1).map_or(path_end, |(offset, _)| *offset);
         let path =
             Path::parse(&String::from_iter(characters.iter().map(|(_, character)| character))).map_err(|error| match error {
-                PathError::EmptySegment { position } => malformed(offset_of(position), "a name is missing in the path"),
+                PathError::EmptySegment { position } => malformed(text, offset_of(position), "a name is missing in the path"),
                 PathError::BadEscape { position } | PathError::BadEmptyName { position } => {
-                    malformed(offset_of(position), r"the escape is invalid: write \. for a dot, and \\ for a backslash")
+                    malformed(text, offset_of(position), r"the escape is invalid: write \. for a dot, and \\ for a backslash")
                 }
-                other => malformed(0, &other.to_string()),
+                other => malformed(text, 0, &other.to_string()),
             })?;
 
-        self.add(path, comparison, operand).map_err(|error| match error {
-            FilterError::NotAScalar | FilterError::Unordered => {
-                malformed(text.len() - operand.trim_start().len(), &error.to_string())
-            }
-            other => other,
-        })
+        let at_operand = |reason: &str| malformed(text, text.len() - operand.trim_start().len(), reason);
+        match operator {
+            Operator::Exists(exists) if operand.trim().is_empty() => self.add_presence(path, exists),
+            Operator::Exists(_) => Err(at_operand("expected the end, since exists and missing take no value")),
+            Operator::Compare(comparison) => self.add(path, comparison, operand).map_err(|error| match error {
+                FilterError::TooManyConditions => error,
+                other => at_operand(&other.to_string()),
+            }),
+        }
     }
+}
+
+fn malformed(text: &str, offset: usize, reason: &str) -> FilterError {
+    FilterError::Malformed { position: text[..offset].chars().count() + 1, reason: reason.to_string() }
+}
+
+fn at_symbol(text: &str, offset: usize) -> Option<Parts<'_>> {
+    let (path, rest) = text.split_at(offset);
+    let parts = |(name, comparison): &(&str, Comparison)| {
+        Some(Parts { path, operator: Operator::Compare(*comparison), operand: rest.strip_prefix(name)? })
+    };
+    OPERATORS.iter().find_map(parts)
+}
+
+/// The readings with a word as the operator, which must begin before `end`.
+fn at_words(text: &str, end: usize) -> impl Iterator<Item = Parts<'_>> {
+    let starts = text[..end].match_indices(' ').map(|(offset, _)| offset + 1);
+    [0].into_iter().chain(starts).filter_map(|start| {
+        let (path, rest) = text.split_at(start);
+        let (word, operand) = rest.split_at(rest.find([' ', '[', '"']).unwrap_or(rest.len()));
+        let (_, operator) = WORDS.iter().find(|(name, _)| name.eq_ignore_ascii_case(word))?;
+        Some(Parts { path, operator: *operator, operand })
+    })
 }
 
 /// Returns the path in the usual syntax, and the offset of the operator.

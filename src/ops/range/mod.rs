@@ -2,7 +2,11 @@
 //!
 //! The owners cannot filter, because documents merge by field. If one has `x=1` and another `y=2`, only their merge meets both.
 
-use super::{Backend, Consistency, Filter, Read, Runtime, Scan};
+mod count;
+mod order;
+
+use super::filter::Diagnosis;
+use super::{Backend, Consistency, Filter, Projection, Read, Runtime, Scan};
 use crate::base::concurrent::for_each_concurrent;
 use crate::broken::{mutant, unless_mutant};
 use crate::limits::{
@@ -21,7 +25,9 @@ const FIRST_ROUND_KEYS: usize = 16;
 pub struct Range {
     /// Its `page_keys` limits the entries of a page.
     pub scan: Scan,
+    /// With an order, the scan's `after` is a cursor of that order.
     pub filter: Filter,
+    pub projection: Projection,
     /// The options of each read, apart from the scan's quorum and timeout.
     pub read: Read,
     /// A page ends once its values have this size.
@@ -31,18 +37,27 @@ pub struct Range {
 /// A page of a [`Range`]. An empty one need not be the last.
 #[derive(Debug, Default)]
 pub struct Entries {
-    pub entries: Vec<(Bytes, Found)>,
-    /// The keys that were read for it.
-    pub examined: usize,
+    pub matches: Vec<Match>,
+    pub(crate) diagnosis: Diagnosis,
     /// The rest of the scan, if any.
     pub next: Option<Scan>,
+}
+
+/// A key whose value meets the filter.
+#[derive(Debug)]
+pub struct Match {
+    pub key: Bytes,
+    /// The projection of its value.
+    pub found: Found,
+    /// Matches sort by these bytes. They end with the key.
+    position: Bytes,
 }
 
 /// The result of reading one key.
 struct Examined {
     bytes: usize,
     /// `None` if the key does not match, or has been deleted since it was listed.
-    matched: Option<Found>,
+    matched: Option<Match>,
 }
 
 /// A page that is being filled. Sizes are in bytes.
@@ -57,18 +72,47 @@ struct Progress {
     is_late: bool,
 }
 
+impl Match {
+    fn bytes(&self) -> usize {
+        self.position.len() + self.found.approximate_bytes()
+    }
+}
+
+impl Progress {
+    fn until(due: Duration) -> Progress {
+        Progress { due, ..Progress::default() }
+    }
+}
+
 impl Range {
     /// All values of a scan, in the largest pages.
     pub fn of(scan: Scan) -> Range {
-        Range { scan, filter: Filter::default(), read: Read::default(), page_bytes: BATCH_RESPONSE_BYTES_MAX }
+        Range {
+            scan,
+            filter: Filter::default(),
+            projection: Projection::Whole,
+            read: Read::default(),
+            page_bytes: BATCH_RESPONSE_BYTES_MAX,
+        }
     }
 
     /// Fetches the page at this position. It may be repeated after a failure.
     pub async fn page(&self, backend: &impl Backend) -> Result<Entries, Failure> {
+        if self.filter.has_order() {
+            return Box::pin(self.ordered_page(backend)).await;
+        }
+
         // A client that timed out would otherwise ask for the same page again and again.
-        let timeout_ms = if self.scan.deadline_ms == 0 { REQUEST_DEADLINE_MS } else { self.scan.deadline_ms.into() };
-        let due = backend.runtime().monotonic() + Duration::from_millis(timeout_ms / 2);
-        let mut progress = Progress { due, ..Progress::default() };
+        self.page_by_key(backend, backend.runtime().monotonic() + self.timeout() / 2).await
+    }
+
+    fn timeout(&self) -> Duration {
+        Duration::from_millis(if self.scan.deadline_ms == 0 { REQUEST_DEADLINE_MS } else { self.scan.deadline_ms.into() })
+    }
+
+    /// A page in the order of the keys, which ends by this monotonic time.
+    async fn page_by_key(&self, backend: &impl Backend, due: Duration) -> Result<Entries, Failure> {
+        let mut progress = Progress::until(due);
         let mut position = self.scan.clone();
         loop {
             // An invalid page size is left for the peer to refuse.
@@ -94,9 +138,9 @@ impl Range {
 
     fn is_full(&self, progress: &Progress) -> bool {
         progress.is_late
-            || progress.page.entries.len() >= self.scan.page_keys as usize
+            || progress.page.matches.len() >= self.scan.page_keys as usize
             || progress.kept_bytes >= self.page_bytes.max(1)
-            || progress.page.examined >= SCAN_EXAMINED_KEYS_MAX
+            || progress.page.diagnosis.examined >= SCAN_EXAMINED_KEYS_MAX
             || progress.examined_bytes >= SCAN_EXAMINED_BYTES_MAX
     }
 
@@ -106,21 +150,19 @@ impl Range {
         while count < keys.len() && !self.is_full(progress) {
             // Values that arrive after the page has filled are wasted, and take memory meanwhile.
             let room = self.page_bytes.saturating_sub(progress.kept_bytes);
-            let round_keys = progress.page.examined.max(FIRST_ROUND_KEYS).min(room / progress.largest_bytes.max(1) + 1);
+            let examined = progress.page.diagnosis.examined;
+            let round_keys = examined.max(FIRST_ROUND_KEYS).min(room / progress.largest_bytes.max(1) + 1);
             let round = &keys[count..keys.len().min(count + round_keys)];
 
             // Otherwise a slow listing would leave one key for each page.
-            let due = if progress.page.examined == 0 { Duration::MAX } else { progress.due };
-            for Examined { bytes, matched } in self.read_all(backend, round, room, due).await? {
+            let due = if examined == 0 { Duration::MAX } else { progress.due };
+            for Examined { bytes, matched } in self.read_all(backend, round, room, due, &mut progress.page.diagnosis).await? {
                 if self.is_full(progress) {
                     break;
                 }
-                if let Some(found) = matched {
-                    // A copy, so that a selective page does not keep all of its listings in memory.
-                    progress.page.entries.push((Bytes::copy_from_slice(&keys[count]), found));
-                    progress.kept_bytes += bytes;
-                }
-                progress.page.examined += 1;
+                progress.kept_bytes += matched.as_ref().map_or(0, Match::bytes);
+                progress.page.matches.extend(matched);
+                progress.page.diagnosis.examined += 1;
                 progress.examined_bytes += bytes;
                 progress.largest_bytes = progress.largest_bytes.max(bytes);
                 count += 1;
@@ -131,15 +173,23 @@ impl Range {
     }
 
     /// Reads the first key, and those after it that arrive before the matches exceed `room` bytes, and before `due`.
-    async fn read_all(&self, backend: &impl Backend, keys: &[Bytes], room: usize, due: Duration) -> Result<Vec<Examined>, Failure> {
+    async fn read_all(
+        &self,
+        backend: &impl Backend,
+        keys: &[Bytes],
+        room: usize,
+        due: Duration,
+        diagnosis: &mut Diagnosis,
+    ) -> Result<Vec<Examined>, Failure> {
         let reads = (0..keys.len()).map(|index| self.read_one(backend, keys[index].clone()));
         let mut results = Vec::from_iter(keys.iter().map(|_| None));
         let mut kept_bytes = 0;
         for_each_concurrent(BATCH_IN_FLIGHT_MAX, reads, |index, result| {
             let has_failed = result.is_err();
             if kept_bytes <= room || index == 0 {
-                if let Ok(Examined { bytes, matched: Some(_) }) = &result {
-                    kept_bytes += bytes;
+                let result = result.map(|found| self.judge(&keys[index], found, diagnosis));
+                if let Ok(Examined { matched: Some(matched), .. }) = &result {
+                    kept_bytes += matched.bytes();
                 }
                 results[index] = Some(result);
             }
@@ -149,7 +199,7 @@ impl Range {
         results.into_iter().map_while(|result| result).collect()
     }
 
-    async fn read_one(&self, backend: &impl Backend, key: Bytes) -> Result<Examined, Failure> {
+    async fn read_one(&self, backend: &impl Backend, key: Bytes) -> Result<Option<Found>, Failure> {
         let mut read = Read { key, deadline_ms: self.scan.deadline_ms, ..self.read.clone() };
         read.set_quorum(self.scan.r);
         if !self.filter.is_empty() {
@@ -158,17 +208,29 @@ impl Range {
             mutant!(FilterAtOneReplica, read.r = Quorum::Exactly(1));
         }
 
-        let found = read.send(backend).await?.into_found();
-        let bytes = read.key.len() + found.as_ref().map_or(0, Found::approximate_bytes);
-        Ok(Examined { bytes, matched: found.filter(|found| self.filter.matches(found)) })
+        Ok(read.send(backend).await?.into_found())
+    }
+
+    fn judge(&self, key: &[u8], found: Option<Found>, diagnosis: &mut Diagnosis) -> Examined {
+        let Some(found) = found else { return Examined { bytes: key.len(), matched: None } };
+        let bytes = key.len() + found.approximate_bytes();
+        diagnosis.observe(&self.filter, &found);
+
+        let matched = self.filter.term_if_matching(&found, self.scan.direction).map(|term| {
+            // A copy of the key, so that a selective page does not keep all of its listings in memory.
+            let position = Bytes::from([&term, key].concat());
+            Match { key: position.slice(term.len()..), found: self.projection.apply(found), position }
+        });
+        Examined { bytes, matched }
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::message::{Listed, Reply};
-    use crate::ops::testing::{backend, found, run};
+    use crate::message::{FailureKind, Listed, Reply};
+    use crate::ops::testing::{backend, found, listed, run};
+    use crate::vclock::Path;
 
     #[test]
     fn a_page_ends_after_half_of_its_timeout() {
@@ -178,6 +240,25 @@ mod tests {
         backend.latency.set(Duration::from_millis(100));
 
         let page = run(Range::of(Scan { deadline_ms: 1_000, ..Scan::of(Bytes::new()) }).page(&backend)).unwrap();
-        assert_eq!((page.entries.len(), page.next.map(|next| next.after)), (FIRST_ROUND_KEYS, Some("25".into())));
+        assert_eq!((page.matches.len(), page.next.map(|next| next.after)), (FIRST_ROUND_KEYS, Some("25".into())));
+    }
+
+    #[test]
+    fn a_count_reports_its_position_after_half_of_its_timeout() {
+        let backend = backend([listed(&["a", "b"]), listed(&["c"])], []);
+        backend.latency.set(Duration::from_millis(300));
+
+        let counted = run(Range::of(Scan { deadline_ms: 1_000, ..Scan::of(Bytes::new()) }).count(&backend)).unwrap();
+        assert_eq!((counted.count, counted.next.map(|next| next.after)), (3, Some("c".into())));
+    }
+
+    #[test]
+    fn an_ordered_page_fails_unless_it_has_read_every_document_in_time() {
+        let backend = backend([listed(&["a"]), Reply::Found(found("1", 0))], []);
+        backend.latency.set(Duration::from_millis(600));
+        let mut range = Range::of(Scan { deadline_ms: 1_000, ..Scan::of(Bytes::new()) });
+        range.filter.order_by(Path::ROOT);
+
+        assert_eq!(run(range.page(&backend)).unwrap_err().kind, FailureKind::Unavailable);
     }
 }

@@ -12,7 +12,26 @@ use henge::unstable::vclock::{
     leaves_from_json, merge_patch, pack, prepare_edit, render, set, unpack,
 };
 
-const CONDITION_DICTIONARY: &[&[u8]] = &[b"=", b"!=", b"<", b">=", b" ", b".", b"\\", b"\"", b"-0", b"e9", b"null", b"\xc3\xa4"];
+const CONDITION_DICTIONARY: &[&[u8]] = &[
+    b" in [",
+    b"]",
+    b",",
+    b" has ",
+    b" exists",
+    b" missing",
+    b"=",
+    b"!=",
+    b"<",
+    b">=",
+    b" ",
+    b".",
+    b"\\",
+    b"\"",
+    b"-0",
+    b"e9",
+    b"null",
+    b"\xc3\xa4",
+];
 
 const JSON_DICTIONARY: &[&[u8]] = &[
     b"{",

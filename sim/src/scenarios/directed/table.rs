@@ -758,6 +758,7 @@ pub const DIRECTED: &[Directed] = &[
         run: ranges::filter_meets_divergent_replicas,
         detects: &[Rule::FilterAtOneReplica, Rule::FilterIgnoresSiblings],
     },
+    Directed { name: "orders equal the model", run: ranges::orders_equal_the_model, detects: &[Rule::OrderKeepsFirstKeys] },
     Directed { name: "scans equal the model", run: ranges::scans_equal_the_model, detects: &[Rule::RangeSkipsUnreadKeys] },
     Directed {
         name: "a JSON addition meets a number above it",

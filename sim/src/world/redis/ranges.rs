@@ -7,7 +7,8 @@ use crate::world::tasks::Task;
 use bytes::Bytes;
 use henge::message::{Body, Failure, Value};
 use henge::unstable::message::{Direction, Reply};
-use henge::unstable::ops::{Change, Filter, Range, Scan, Walk, Write, WriteOptions};
+use henge::unstable::ops::{Change, Filter, Match, Range, Scan, Walk, Write, WriteOptions};
+use henge::unstable::vclock::Path;
 use std::collections::BTreeSet;
 
 /// Order `n` has the key `n` under the prefix, and the document `{"n":n}`.
@@ -28,6 +29,8 @@ struct Search {
     direction: Direction,
     page_keys: u32,
     page_bytes: usize,
+    /// The order of the field is that of the keys.
+    is_ordered: bool,
 }
 
 impl World {
@@ -36,6 +39,7 @@ impl World {
         // A slash makes the delete look for a bucket.
         let prefix = format!("{name}{}", rng.pick(&[":", "/"]));
         let search = Search {
+            is_ordered: name.ends_with(char::is_numeric),
             least: rng.below(ORDERS / 2),
             end: rng.between(ORDERS / 2, ORDERS),
             direction: *rng.pick(&[Direction::Forward, Direction::Reverse]),
@@ -87,7 +91,13 @@ impl Search {
         let mut filter = Filter::default();
         filter.parse(&format!("n>={}", self.least)).expect("a condition");
         let scan = Scan { page_keys: self.page_keys, ..Scan::of(prefix.to_string().into()) };
-        let scan = scan.between(Bytes::new(), format!("{prefix}{}", self.end).into(), self.direction);
+        let mut end = Bytes::from(format!("{prefix}{}", self.end));
+        if self.is_ordered {
+            filter.parse(&format!("n<{}", self.end)).expect("a condition");
+            filter.order_by(Path::parse("n").expect("a path"));
+            end.clear();
+        }
+        let scan = scan.between(Bytes::new(), end, self.direction);
         Range { filter, page_bytes: self.page_bytes, ..Range::of(scan) }
     }
 }
@@ -114,7 +124,7 @@ pub(crate) async fn entries_of(frontend: &Frontend, range: Range) -> Result<Vec<
     let mut entries = Vec::new();
     let mut walk = Walk::of(range.scan.clone());
     while let Some(page) = walk.entries(frontend, &range).await? {
-        entries.extend(page.into_iter().map(|(key, found)| (String::from_utf8_lossy(&key).into_owned(), found.value)));
+        entries.extend(page.into_iter().map(|Match { key, found, .. }| (String::from_utf8_lossy(&key).into_owned(), found.value)));
     }
     Ok(entries)
 }

@@ -1,0 +1,46 @@
+//! Counts the keys of a range.
+
+use super::Range;
+use crate::limits::SCAN_PAGE_KEYS_MAX;
+use crate::message::Failure;
+use crate::ops::filter::Diagnosis;
+use crate::ops::{Backend, Projection, Runtime, Scan, invalid};
+
+/// The count of a part of a [`Range`].
+#[derive(Debug, Default)]
+pub struct Counted {
+    pub count: u64,
+    pub(crate) diagnosis: Diagnosis,
+    /// The rest of the scan, if time has run out.
+    pub next: Option<Scan>,
+}
+
+impl Range {
+    /// Counts from this position, for up to half of the timeout. It may be repeated after a failure.
+    pub async fn count(&self, backend: &impl Backend) -> Result<Counted, Failure> {
+        if self.filter.has_order() {
+            return Err(invalid("a count has no order"));
+        }
+
+        let due = backend.runtime().monotonic() + self.timeout() / 2;
+        let mut range = Range { projection: Projection::Nothing, ..self.clone() };
+        range.scan.page_keys = SCAN_PAGE_KEYS_MAX as u32;
+
+        let mut counted = Counted::default();
+        loop {
+            let (count, next) = if self.filter.is_empty() {
+                range.scan.page(backend).await.map(|page| (page.keys.len(), page.next))?
+            } else {
+                let page = range.page_by_key(backend, due).await?;
+                counted.diagnosis.merge(page.diagnosis);
+                (page.matches.len(), page.next)
+            };
+            counted.count += count as u64;
+
+            match next {
+                Some(scan) if backend.runtime().monotonic() < due => range.scan = scan,
+                next => return Ok(Counted { next, ..counted }),
+            }
+        }
+    }
+}
