@@ -149,18 +149,31 @@ impl World {
         let payload = PeerMessage::Heartbeat(Box::new(heartbeat));
         let frame = packets::encode_one(&payload, Priority::Urgent);
         for member in to {
-            let Some(to) = self.index_of(*member).filter(|to| self.is_open(from, *to)) else { continue };
-            if let Some(injection) = self.message_fault(Kind::HeartbeatLoss, self.plan.network.heartbeat_loss) {
-                self.record(injection.name, |world| format!("lost: {} → {}", world.nodes[from].name, world.nodes[to].name));
-                self.stats.count_fault("lost heartbeat");
+            let Some(to) = self.index_of(*member) else { continue };
+            self.lost_heartbeats.remove(&(from, to));
+            if !self.is_open(from, to) {
                 continue;
             }
 
-            let start = self.nodes[from].start;
             let session = Some(self.network.link(from, to).session);
+            let delivery = Event::Deliver { from, start: self.nodes[from].start, to, session, frame: frame.clone() };
+            if let Some(injection) = self.message_fault(Kind::HeartbeatLoss, self.plan.network.heartbeat_loss) {
+                self.record(injection.name, |world| format!("lost: {} → {}", world.nodes[from].name, world.nodes[to].name));
+                self.stats.count_fault("lost heartbeat");
+                self.lost_heartbeats.extend((!is_idle).then_some(((from, to), delivery)));
+                continue;
+            }
+
             let delay = self.plan.network.base_delay(self.link_rngs.link(from, to)) + self.path_delay(from, to);
             self.network.link_mut(from, to).order[usize::from(from > to)].add_heartbeat(self.time + delay, is_idle);
-            self.after(delay, Event::Deliver { from, start, to, session, frame: frame.clone() });
+            self.after(delay, delivery);
+        }
+    }
+
+    /// Once the network has healed, TCP delivers a lost heartbeat before any later request, which that heartbeat dates.
+    pub(super) fn resend_lost_heartbeats(&mut self) {
+        for delivery in std::mem::take(&mut self.lost_heartbeats).into_values() {
+            self.after(0, delivery);
         }
     }
 

@@ -86,6 +86,7 @@ impl World {
         self.plan.process = ProcessPlan::fault_free();
         self.plan.disk.tail = 0.0;
         self.network.heal();
+        self.resend_lost_heartbeats();
         self.stop_disk_faults();
         self.end_lone_fault();
         self.latest_wall();

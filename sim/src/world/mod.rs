@@ -167,6 +167,8 @@ pub struct World {
     pub(crate) nodes: Vec<Node>,
     pub(crate) network: Network,
     pub(crate) link_rngs: LinkRngs,
+    /// The delivery of the latest heartbeat from one machine to another, if that was lost on a busy link.
+    lost_heartbeats: BTreeMap<(usize, usize), Event>,
     disk_rngs: Vec<SimRng>,
     /// Latency RNG for checkpoint and compaction jobs, separate so that they do not shift other jobs' latencies.
     checkpoint_rngs: Vec<SimRng>,
@@ -320,6 +322,7 @@ impl World {
             deliveries: BTreeMap::new(),
             held_messages: Vec::new(),
             shared_read_frames: 0,
+            lost_heartbeats: BTreeMap::new(),
             jobs: 0,
             slow_jobs: 0,
             outbox: Vec::new(),
