@@ -118,7 +118,7 @@ async fn every_client_orders_documents_and_returns_some_of_their_fields() {
     assert_eq!(scan.next().await.unwrap().unwrap().values, [json!({"created": 10})]);
     assert_eq!(newest().before(scan.cursor()).next().await.unwrap().unwrap(), keys[1]);
 
-    for query in ["order=created&after=ticket:1", "order=a..b", "fields=", "count&order=created", "count&limit=1", "counted=1"] {
+    for query in ["order=created&after=held", "order=a..b", "fields=", "count&order=created", "count&limit=1", "counted=1"] {
         http.call(&format!("GET /keys?{query}"), "", 400).await;
     }
 }

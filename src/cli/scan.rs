@@ -89,7 +89,7 @@ pub(super) async fn run_with_client(args: Args, client: &Client, json: bool) -> 
         list(&mut walk, client, &range, limit, json).await?
     };
 
-    if let Some(note) = walk.diagnosis.note(&range.filter) {
+    if let Some(note) = walk.note(&range) {
         output::eprint_line(format!("nothing matches: {note}"));
     }
     let is_narrowed = !args.after.is_empty() || args.before.is_some() || !range.filter.is_empty();
@@ -143,7 +143,8 @@ fn range_of(args: &Args, json: bool) -> Result<Range, Exit> {
     let projection = match (&args.fields[..], args.values) {
         ([], false) => Projection::Nothing,
         ([], true) => Projection::Whole,
-        (paths, _) => Projection::of(paths).map_err(|reason| Exit::new(Exit::USAGE, format!("--fields: {reason}")))?,
+        (paths, _) => Projection::of(paths.iter().map(|path| path.trim()))
+            .map_err(|reason| Exit::new(Exit::USAGE, format!("--fields: {reason}")))?,
     };
 
     let read = args.flags.read_of(Bytes::new())?;

@@ -17,7 +17,7 @@ pub struct Walk {
     /// Each page gets these retries anew.
     pub(crate) retry: Retry,
     /// That of all pages so far.
-    pub(crate) diagnosis: Diagnosis,
+    diagnosis: Diagnosis,
 }
 
 impl Walk {
@@ -57,6 +57,11 @@ impl Walk {
             sum += count;
         }
         Ok(sum)
+    }
+
+    /// Why no value so far could meet the filter of `range`, if that is so.
+    pub(crate) fn note(&self, range: &Range) -> Option<String> {
+        self.diagnosis.note(&range.filter, self.rest.is_some())
     }
 
     /// Deletes the keys of the page, as a [`PrefixDelete`] does.

@@ -97,7 +97,7 @@ impl Scan {
     }
 
     /// Lists only the documents whose field at a dotted path compares like this with a number, a string, a boolean or null. Up to
-    /// eight conditions must all hold, each for any sibling. The client reads every value under the prefix in order to test it.
+    /// eight conditions must all hold. The client reads every value under the prefix in order to test it.
     pub fn filter(self, path: &str, comparison: Comparison, value: impl Serialize) -> Self {
         let json = serde_json::to_string(&value).map_err(|_| FilterError::NotAScalar);
         self.with_path(path, |filter, path| filter.add(path, comparison, &json?))
@@ -189,7 +189,7 @@ impl Scan {
 
     /// Says why nothing has matched, if no value so far has had a field of the type that a condition tests.
     pub fn note(&self) -> Option<String> {
-        self.walk.as_ref()?.diagnosis.note(&self.range.filter)
+        self.walk.as_ref()?.note(&self.range)
     }
 
     fn check_options(&self) -> Result<(), Error> {

@@ -137,7 +137,7 @@ async fn list_page(state: &AppState, query: &Query, range: Range) -> HandlerResu
         keys: page.matches.iter().map(|entry| KeyJson::new(&entry.key)).collect(),
         entries: wants_values.then(|| entries.collect()),
         examined: Some(page.diagnosis.examined),
-        note: page.diagnosis.note(&range.filter),
+        note: page.diagnosis.note(&range.filter, page.next.is_some()),
         rest: Rest::of(page.next, query),
     };
     Ok(json_response(StatusCode::OK, &listed))
@@ -150,7 +150,7 @@ async fn count(state: &AppState, query: &Query, range: Range) -> HandlerResult {
     let _memory = state.ledger().take(Class::Pages, working_bytes(&range)).await?;
     let counted = range.count(state.backend()).await?;
     let sum = earlier + counted.count;
-    let note = counted.diagnosis.note(&range.filter).filter(|_| sum == 0);
+    let note = counted.diagnosis.note(&range.filter, counted.next.is_some()).filter(|_| sum == 0);
     let count = match counted.next {
         None => Count { count: Some(sum), note, ..Count::default() },
         Some(scan) => Count { at_least: Some(sum), next: Some(url_at(&scan, query, "counted", sum)), note, ..Count::default() },

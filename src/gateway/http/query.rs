@@ -84,7 +84,7 @@ impl Query {
     pub(super) fn projection(&self) -> Result<Projection, Problem> {
         let wants_values = self.flag("values")?;
         let Some(text) = self.text("fields") else { return Ok(if wants_values { Projection::Whole } else { Projection::Nothing }) };
-        Projection::of(text.split(','))
+        Projection::of(text.split(',').map(str::trim))
             .map_err(|reason| bad_query(format!("fields is invalid: {reason}")).next("give dotted paths, separated by commas"))
     }
 

@@ -59,14 +59,16 @@ impl Diagnosis {
         }
     }
 
-    /// Says which condition no value could meet, and what to do about it.
-    pub fn note(&self, filter: &Filter) -> Option<String> {
+    /// Says which condition no value could meet, and what to do about it. `has_more` is true if the scan has not ended.
+    pub fn note(&self, filter: &Filter, has_more: bool) -> Option<String> {
         let (finding, condition) =
             self.findings.iter().zip(filter.all_conditions()).find(|(finding, _)| **finding != Finding::RightType)?;
         let path = condition.path.to_text();
         let place = if path.is_empty() { "as its whole value".to_string() } else { format!("at {path}") };
         let explanation = match finding {
-            Finding::Bytes => "is a document: they were stored as bytes. Put them as JSON, for example at /doc".to_string(),
+            Finding::Bytes => {
+                "is a document: they were stored as bytes. Put them as JSON of at most 1 MiB, for example at /doc".to_string()
+            }
             Finding::OtherCase(other) => format!("has {path}, but some have {other}. Paths are case-sensitive"),
             Finding::OtherType(seen) => {
                 format!("has {} {place}, but some have {}. {}", condition.wanted(), seen.name(), condition.remedy(*seen))
@@ -76,7 +78,8 @@ impl Diagnosis {
             }
             Finding::Missing | Finding::RightType => format!("has {path}. Check the path and the prefix"),
         };
-        Some(format!("none of the values that were examined ({}) {explanation}", self.examined))
+        let caveat = if has_more { ". The scan has not ended, and later values may differ" } else { "" };
+        Some(format!("none of the values that were examined ({}) {explanation}{caveat}", self.examined))
     }
 }
 
@@ -118,6 +121,7 @@ impl Condition {
 
     fn remedy(&self, seen: Type) -> &'static str {
         match (&self.test, seen) {
+            (_, Type::Null) => "It is null wherever it exists",
             (_, Type::Object) => "Name a field inside it",
             (Test::Compare(Comparison::Has, _), _) => "Test it with = instead of `has`",
             (Test::Compare(..), Type::Array) => "Test its members with `has`",

@@ -140,34 +140,54 @@ impl Filter {
                 |field| if condition.is_bound() { self.is_within_bounds(&condition.path, field) } else { condition.accepts(field) };
             Field::siblings(found, &condition.path).into_iter().any(meets)
         };
-        self.all_conditions().all(holds) && found.conflicts.iter().all(|conflict| self.holds_in_one_object(conflict))
+        let mut wholes = found.conflicts.iter().filter_map(|conflict| self.matching_wholes(conflict));
+        self.all_conditions().all(holds) && wholes.all(|(_, values)| !values.is_empty())
     }
 
     fn is_within_bounds(&self, path: &Path, field: Field<'_>) -> bool {
         self.conditions.iter().filter(|other| other.is_bound() && other.path == *path).all(|bound| bound.accepts(field))
     }
 
-    fn holds_in_one_object(&self, conflict: &Conflict) -> bool {
+    /// If a conflict has several whole objects: its path, and its siblings that meet all conditions on their fields.
+    fn matching_wholes<'a>(&self, conflict: &'a Conflict) -> Option<(Path, Vec<&'a Value>)> {
         let is_object = |value: &&Value| matches!(value, Value::Json(json) if json.starts_with(b"{"));
-        let Ok(path) = Path::parse(&conflict.path) else { return true };
-        let meets_all = |value| {
+        conflict.values.iter().filter(is_object).nth(1)?;
+        let path = Path::parse(&conflict.path).ok()?;
+
+        let meets_all = |value: &&Value| {
             let mut inner = self.all_conditions().filter(|condition| path.contains(&condition.path));
             inner.all(|condition| condition.accepts(Field::in_value(value, &path, &condition.path)))
         };
-        conflict.values.iter().filter(is_object).count() < 2 || conflict.values.iter().any(meets_all)
+        let values = conflict.values.iter().filter(meets_all).collect();
+        Some((path, values))
     }
 
-    /// The [term](Scalar::term) by which a value is ordered, which is empty without an order. `None` unless the value matches. Of
-    /// siblings, it is the first in this direction that is within the bounds.
+    /// The [term](Scalar::term) by which a value is ordered, which is empty without an order. `None` unless the value matches.
     pub(crate) fn term_if_matching(&self, found: &Found, direction: Direction) -> Option<Vec<u8>> {
         if !self.matches(found) {
             return None;
         }
         let Some(Condition { path, .. }) = &self.order else { return Some(Vec::new()) };
 
-        let fields = Field::siblings(found, path).into_iter().filter(|field| self.is_within_bounds(path, *field));
-        let terms = fields.filter_map(Field::scalar).map(|scalar| scalar.term());
+        let terms = self.deciding_siblings(found, path).into_iter().filter_map(Field::scalar).map(|scalar| scalar.term());
         if direction == Direction::Forward { terms.min() } else { terms.max() }
+    }
+
+    /// The siblings at the order's path that meet the conditions. If it takes several to meet them all, those within the bounds.
+    fn deciding_siblings<'a>(&self, found: &'a Found, path: &Path) -> Vec<Field<'a>> {
+        let wholes = found.conflicts.iter().filter_map(|conflict| self.matching_wholes(conflict)).find(|(at, _)| at.contains(path));
+        if let Some((at, values)) = wholes {
+            return values.into_iter().map(|value| Field::in_value(value, &at, path)).collect();
+        }
+
+        let mut fields = Field::siblings(found, path);
+        let meets_all = |field: &Field<'_>| self.all_conditions().all(|other| other.path != *path || other.accepts(*field));
+        if fields.iter().any(meets_all) {
+            fields.retain(meets_all);
+        } else {
+            fields.retain(|field| self.is_within_bounds(path, *field));
+        }
+        fields
     }
 }
 

@@ -22,9 +22,6 @@ const WORDS: [(&str, Operator); 4] = [
 /// In a path, these need a backslash, as does a space at either end.
 const OPERATOR_CHARACTERS: [char; 4] = ['=', '!', '<', '>'];
 
-/// Each reading parses the whole condition.
-const READINGS_MAX: usize = 8;
-
 /// A character of a path, and its byte offset in the condition.
 type PathCharacter = (usize, char);
 
@@ -45,16 +42,18 @@ enum Operator {
 impl Filter {
     /// Adds a condition such as `status="open"`, `tags has "bug"` or `closed missing`.
     pub fn parse(&mut self, text: &str) -> Result<(), FilterError> {
-        // A path may have any word, so each reading is tried. The error is that of the last.
         let (_, path_end) = split_path(text);
-        let mut error = malformed(text, path_end, "expected one of = != < <= > >= in has exists missing");
-        for parts in at_symbol(text, path_end).into_iter().chain(at_words(text, path_end).take(READINGS_MAX)) {
-            match self.add_parts(text, parts) {
-                Err(other @ FilterError::Malformed { .. }) => error = other,
-                result => return result,
+        let by_symbol = at_symbol(text, path_end).map(|parts| self.add_parts(text, parts));
+
+        // The symbol may be inside the operand of a word.
+        let is_likely = |parts: &Parts<'_>| by_symbol.is_none() || parts.operand.trim_start().starts_with(['[', '"']);
+        match (at_word(text, path_end).filter(is_likely), by_symbol) {
+            (Some(parts), None | Some(Err(_))) => self.add_parts(text, parts),
+            (_, Some(result)) => result,
+            (None, None) => {
+                Err(malformed(text, path_end, "expected one of = != < <= > >=, or in, has, exists or missing as the second word"))
             }
         }
-        Err(error)
     }
 
     fn add_parts(&mut self, text: &str, Parts { path, operator, operand }: Parts<'_>) -> Result<(), FilterError> {
@@ -93,10 +92,14 @@ fn at_symbol(text: &str, offset: usize) -> Option<Parts<'_>> {
     OPERATORS.iter().find_map(parts)
 }
 
-/// The readings with a word as the operator, which must begin before `end`.
-fn at_words(text: &str, end: usize) -> impl Iterator<Item = Parts<'_>> {
-    let starts = text[..end].match_indices(' ').map(|(offset, _)| offset + 1);
-    [0].into_iter().chain(starts).filter_map(|start| {
+/// The word must begin before `end`, and its path has no space without a backslash. `email is missing` would match everything.
+fn at_word(text: &str, end: usize) -> Option<Parts<'_>> {
+    let after_spaces = |offset: usize| text.len() - text[offset..].trim_start_matches(' ').len();
+    let first = after_spaces(0);
+    let is_unescaped = |offset: &usize| (offset - text[..*offset].trim_end_matches('\\').len()).is_multiple_of(2);
+    let second = text[..end].match_indices(' ').map(|(offset, _)| offset).filter(|offset| *offset > first).find(is_unescaped);
+
+    second.map(after_spaces).into_iter().chain([first]).find_map(|start| {
         let (path, rest) = text.split_at(start);
         let (word, operand) = rest.split_at(rest.find([' ', '[', '"']).unwrap_or(rest.len()));
         let (_, operator) = WORDS.iter().find(|(name, _)| name.eq_ignore_ascii_case(word))?;

@@ -78,13 +78,13 @@ fn words_test_members_and_presence() {
     let holding = [
         r#"status in ["held", "open"]"#,
         r#"status IN["open"]"#,
-        "in use in [1.0]",
+        r"in\ use in [1.0]",
         "in use=1",
         r#"who has="it""#,
         r#"tags has "a=b""#,
         "tags has 2e0",
         "none exists",
-        "who has exists ",
+        r" who\ has exists ",
         "closed missing",
         "status.text missing",
         "exists",
@@ -108,16 +108,24 @@ fn one_sibling_must_meet_both_bounds_and_a_conflict_is_not_missing() {
 }
 
 #[test]
-fn siblings_stand_at_the_first_that_is_within_the_bounds() {
+fn siblings_stand_at_the_first_that_meets_the_conditions() {
     let found = with_siblings("{}", "x", &["1", "5", "9", "{}"]);
-    for (conditions, direction, expected) in
-        [("exists", Direction::Forward, "1"), ("exists", Direction::Reverse, "9"), ("x>1", Direction::Forward, "5")]
-    {
+    for (conditions, direction, expected) in [
+        ("exists", Direction::Forward, "1"),
+        ("exists", Direction::Reverse, "9"),
+        ("x!=1", Direction::Forward, "5"),
+        ("x=1 & x=9 & x>1", Direction::Forward, "5"),
+    ] {
         let mut filter = filter(conditions);
         filter.order_by(Path::parse("x").unwrap());
         assert_eq!(filter.term_if_matching(&found, direction), Scalar::of(expected).map(|scalar| scalar.term()));
         assert_eq!(filter.term_if_matching(&document(r#"{"x":[2]}"#), direction), None);
     }
+
+    let wholes = Found { value: None, ..with_siblings("{}", "", &[r#"{"open":false,"x":1}"#, r#"{"open":true,"x":9}"#]) };
+    let mut filter = filter("open=true");
+    filter.order_by(Path::parse("x").unwrap());
+    assert_eq!(filter.term_if_matching(&wholes, Direction::Forward), Scalar::of("9").map(|scalar| scalar.term()));
 }
 
 #[test]
@@ -136,7 +144,7 @@ fn a_filter_that_cannot_match_says_why() {
     let note = |conditions, values: &[Found]| {
         let (filter, mut diagnosis) = (filter(conditions), Diagnosis::default());
         values.iter().for_each(|found| diagnosis.observe(&filter, found));
-        diagnosis.note(&filter)
+        diagnosis.note(&filter, false)
     };
 
     for (conditions, expected) in [
@@ -156,6 +164,7 @@ fn a_filter_that_cannot_match_says_why() {
         assert_eq!(note(conditions, &values), None, "{conditions}");
     }
     assert_eq!(note("n=1", &[]), None);
+    assert!(note("age has 1", &values[1..]).unwrap().contains("null wherever"));
     assert!(note("n=1", &[Found { value: Some(Value::Bytes("{}".into())), ..found("", 0) }]).unwrap().contains("as bytes"));
 }
 
@@ -173,7 +182,16 @@ fn a_projection_keeps_its_paths_and_their_siblings() {
 fn a_malformed_condition_is_refused_with_its_position() {
     let cases =
         [("", 1), ("tötal", 6), ("a!1", 2), ("a..b=1", 3), (r"a\=\x=1", 4), ("ä= open", 4), ("a=", 3), ("a=[1]", 3), ("a<null", 3)];
-    let words = [("a in 1", 6), ("a in [[1]]", 6), ("a has bug", 7), ("a exists 1", 10), ("a..b missing", 3), ("ahas 1", 7)];
+    let words = [
+        ("a in 1", 6),
+        ("a in [[1]]", 6),
+        ("a has bug", 7),
+        ("a exists 1", 10),
+        ("a..b missing", 3),
+        ("ahas 1", 7),
+        ("a is missing", 13),
+        ("in stock=yes", 10),
+    ];
     for (condition, expected) in cases.into_iter().chain(words) {
         let error = Filter::default().parse(condition).unwrap_err();
         assert!(matches!(error, FilterError::Malformed { position, .. } if position == expected), "{condition}: {error}");

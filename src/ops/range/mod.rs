@@ -259,6 +259,6 @@ mod tests {
         let mut range = Range::of(Scan { deadline_ms: 1_000, ..Scan::of(Bytes::new()) });
         range.filter.order_by(Path::ROOT);
 
-        assert_eq!(run(range.page(&backend)).unwrap_err().kind, FailureKind::Unavailable);
+        assert_eq!(run(range.page(&backend)).unwrap_err().kind, FailureKind::BadRequest);
     }
 }

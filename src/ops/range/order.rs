@@ -1,12 +1,12 @@
 //! A page in the order of a field. It reads every document under the prefix, and keeps the first that lie behind the cursor.
 //!
-//! A document's *position* is the term of its field, followed by its key. A cursor is a position in base64.
+//! A document's *position* is the term of its field, followed by its key. A cursor is a position and its checksum, in base64.
 
 use super::{Entries, Match, Progress, Range};
 use crate::broken::mutant;
 use crate::limits::SCAN_PAGE_KEYS_MAX;
+use crate::message::Failure;
 use crate::message::folders::Direction;
-use crate::message::{Failure, FailureKind};
 use crate::ops::{Backend, Projection, Runtime, Scan, invalid};
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
@@ -16,7 +16,10 @@ use std::time::Duration;
 impl Range {
     /// What resumes the scan behind a match, in the place of [`Scan::after`].
     pub(crate) fn cursor_at(&self, found: &Match) -> Bytes {
-        if self.filter.has_order() { URL_SAFE_NO_PAD.encode(&found.position).into() } else { found.key.clone() }
+        if !self.filter.has_order() {
+            return found.key.clone();
+        }
+        URL_SAFE_NO_PAD.encode([&found.position[..], &checksum(&found.position)].concat()).into()
     }
 
     pub(super) async fn ordered_page(&self, backend: &impl Backend) -> Result<Entries, Failure> {
@@ -24,7 +27,7 @@ impl Range {
         if !(1..=SCAN_PAGE_KEYS_MAX).contains(&limit) {
             return Err(invalid(&format!("a page has from 1 to {SCAN_PAGE_KEYS_MAX} keys")));
         }
-        let Some(after) = URL_SAFE_NO_PAD.decode(&self.scan.after).ok().filter(|_| self.scan.end.is_empty()) else {
+        let Some(after) = position_of(&self.scan.after).filter(|_| self.scan.end.is_empty()) else {
             return Err(invalid("an ordered scan takes no keys as its bounds, but only the cursor of its last page"));
         };
 
@@ -89,9 +92,24 @@ impl Range {
     }
 }
 
+/// It is not transient, since a retry would read as much again.
 fn too_many(examined: usize) -> Failure {
-    let message = format!(
-        "an ordered scan reads every document under its prefix, and has timed out after {examined}; use a longer prefix or timeout"
-    );
-    Failure::new(FailureKind::Unavailable, message)
+    invalid(&format!(
+        "an ordered scan reads every document under its prefix, and has run out of time after {examined}; use a longer prefix, or \
+         a longer timeout or deadline"
+    ))
+}
+
+/// The position in a cursor; empty without one. `None` for other text, such as a key.
+fn position_of(cursor: &[u8]) -> Option<Vec<u8>> {
+    if cursor.is_empty() {
+        return Some(Vec::new());
+    }
+    let bytes = URL_SAFE_NO_PAD.decode(cursor).ok()?;
+    let (position, sum) = bytes.split_last_chunk()?;
+    (!position.is_empty() && *sum == checksum(position)).then(|| position.to_vec())
+}
+
+fn checksum(position: &[u8]) -> [u8; 4] {
+    (twox_hash::XxHash3_64::oneshot(position) as u32).to_le_bytes()
 }
