@@ -7,7 +7,7 @@ mod walk;
 
 use crate::harness::budget::Budget;
 use crate::harness::http::{JSON, Request, Response, begin};
-use crate::harness::{Cluster, Frontend, Peer, TIMEOUT, get, machine, sized, until_within};
+use crate::harness::{Cluster, Frontend, Peer, TIMEOUT, get, machine, until_within};
 use crate::negotiation::{call, client, frame};
 use henge::unstable::message::Reply;
 use henge::unstable::wire;
@@ -23,7 +23,7 @@ async fn form(name: &str, count: usize) -> Cluster {
 
 /// Waits until the clients that have left hold nothing in the ledger. Their pipelines still run, which may be gigabytes of reads.
 async fn assert_buffers_return(peer: &Peer) {
-    until_within(sized(TIMEOUT, 5 * TIMEOUT), "the ledger is empty", async || {
+    until_within(5 * TIMEOUT, "the ledger is empty", async || {
         let metrics = peer.http().metrics().await;
         let mut balances =
             metrics.lines().filter(|line| line.starts_with("henge_buffer_bytes{") && !line.contains("internal")).peekable();

@@ -132,7 +132,8 @@ fn idle_store_checkpoints_to_reclaim_garbage() {
     let mut harness = Harness::new(4);
     harness.checkpoint_from(10_000_000);
     harness.compact_from(20_000);
-    for number in 0..400 {
+    // No segment is prepared meanwhile, so they grow with the backlog, and the active one takes up to half of the records.
+    for number in 0..800 {
         put(&mut harness, &Bytes::from(format!("key {}", number % 10)));
         harness.write();
     }
