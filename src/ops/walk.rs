@@ -16,7 +16,7 @@ pub struct Walk {
     pub(crate) rest: Option<Scan>,
     /// Each page gets these retries anew.
     pub(crate) retry: Retry,
-    /// That of all pages so far.
+    /// The merged diagnoses of all pages so far.
     diagnosis: Diagnosis,
 }
 

@@ -24,7 +24,7 @@ pub struct Scan {
     /// Why an option is invalid.
     refusal: Option<String>,
     page: VecDeque<Row>,
-    /// That of the last key that was returned.
+    /// The cursor of the last key that was returned.
     cursor: Bytes,
     /// `None` until the first page is fetched, so that the options can still change.
     walk: Option<Walk>,

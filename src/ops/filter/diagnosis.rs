@@ -6,7 +6,7 @@ use super::{Comparison, Condition, Filter, Test};
 use crate::message::Found;
 use crate::vclock::{Path, json_text};
 
-/// What the values that a scan has examined have at the paths of its filter.
+/// The types of the fields that a scan has found at the paths of its filter.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Diagnosis {
     /// The number of those values.

@@ -1,11 +1,11 @@
-//! Finds what a value has at a path.
+//! Finds the field at a path, in a value and in its siblings.
 
 use super::scalar::Scalar;
 use crate::broken::unless_mutant;
 use crate::message::{Found, Members, Value};
 use crate::vclock::{Path, json_text};
 
-/// What one version of a value has at a path.
+/// The field at a path, in one version of a value.
 #[derive(Clone, Copy)]
 pub(super) enum Field<'a> {
     Missing,

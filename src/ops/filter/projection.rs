@@ -57,7 +57,7 @@ fn cut(paths: &[Path], at: &Path, value: &mut Value) {
     }
 }
 
-/// What remains of the JSON text at a path. `None` for a scalar above the paths, and for anything beside them.
+/// The projection of the JSON text at a path. `None` for a scalar above the paths, and for anything beside them.
 fn kept_part(paths: &[Path], at: &Path, json: &[u8]) -> Option<Vec<u8>> {
     let is_above = paths.iter().any(|path| at.contains(path));
     if paths.iter().any(|path| path.contains(at)) || (is_above && json.starts_with(b"[")) {
@@ -67,9 +67,10 @@ fn kept_part(paths: &[Path], at: &Path, json: &[u8]) -> Option<Vec<u8>> {
         return None;
     }
 
-    let kept_member = |(name, text): (String, &str)| {
-        let part = kept_part(paths, &at.push(&name).ok()?, text.as_bytes())?;
-        Some((name, part))
-    };
-    Some(json_text::object(json_text::members(json)?.into_iter().filter_map(kept_member)))
+    let mut kept = Vec::new();
+    for (name, text) in json_text::members(json)? {
+        let part = at.push(&name).ok().and_then(|path| kept_part(paths, &path, text.as_bytes()));
+        kept.extend(part.map(|part| (name, part)));
+    }
+    Some(json_text::object(kept))
 }

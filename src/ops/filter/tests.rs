@@ -142,7 +142,8 @@ fn terms_sort_by_type_and_then_by_value_whatever_key_follows() {
 fn a_filter_that_cannot_match_says_why() {
     let values = [document(r#"{"Home":{"Zip":1},"age":"31","ids":["1"],"n":1,"tags":["bug"]}"#), document(r#"{"age":null}"#)];
     let note = |conditions, values: &[Found]| {
-        let (filter, mut diagnosis) = (filter(conditions), Diagnosis::default());
+        let filter = filter(conditions);
+        let mut diagnosis = Diagnosis::default();
         values.iter().for_each(|found| diagnosis.observe(&filter, found));
         diagnosis.note(&filter, false)
     };

@@ -1,6 +1,7 @@
 //! A page in the order of a field. It reads every document under the prefix, and keeps the first that lie behind the cursor.
 //!
-//! A document's *position* is the term of its field, followed by its key. A cursor is a position and its checksum, in base64.
+//! A document's *position* is its field in an encoding that sorts bytewise, followed by its key.
+//! A cursor is a position and its checksum, in base64.
 
 use super::{Entries, Match, Progress, Range};
 use crate::broken::mutant;
@@ -14,7 +15,7 @@ use bytes::Bytes;
 use std::time::Duration;
 
 impl Range {
-    /// What resumes the scan behind a match, in the place of [`Scan::after`].
+    /// The cursor that resumes the scan after a match. It goes into [`Scan::after`].
     pub(crate) fn cursor_at(&self, found: &Match) -> Bytes {
         if !self.filter.has_order() {
             return found.key.clone();

@@ -276,7 +276,7 @@ impl Log {
         self.pool.take_prepare(monotonic_ms, wall_ms, is_half_full.then(|| self.backlog_bytes()))
     }
 
-    /// What the next segment should fit. Each sync writes at most one segment, so a slow disk would never catch up in small ones.
+    /// The unwritten bytes that the next segment must fit. A sync covers at most one segment, so small ones would limit a slow disk.
     fn backlog_bytes(&self) -> usize {
         if self.is_full() { 0 } else { self.pending_bytes.min(SEGMENT_BYTES_MAX as usize / 2) }
     }

@@ -19,11 +19,12 @@ use std::time::Duration;
 
 /// The writers get a turn after each pause. The next pause is twice as long, if memory is still short.
 const BACKOFF: Backoff = Backoff::from_millis(30, 500);
-/// After a transaction that took this long, the compactor pauses for as long again, but at most the maximum. It does so up to three
-/// times, in which the writers append fewer entries than it deletes at once.
+/// After a transaction that took at least this long, the compactor pauses for the same time, up to [`PAUSES_MAX`] times.
 const SLOW_TRANSACTION: Duration = Duration::from_millis(100);
 const PAUSE_MAX: Duration = Duration::from_millis(500);
 const PAUSES_MAX: usize = 3;
+/// Writers that append more entries in that time are not slow, and the journal would outgrow a compactor that paused for them.
+const SLOW_WRITER_ENTRIES_MAX: u64 = 4;
 
 /// The input of the compactor.
 #[derive(Default)]
@@ -50,12 +51,13 @@ struct Throttle<'a, B: RedisBackend> {
     pauses: u32,
 }
 
-/// Lets the writers have some rounds to themselves. One that they share with the compactor waits for three syncs instead of one.
-struct Courtesy<'a, B> {
+/// Pauses the compactor while the writers are slow. A round that they share with it waits for three syncs instead of one.
+struct Pacer<'a, B> {
     journal: Journal<'a, B>,
-    /// The monotonic time at which the compactor's last transaction began, and the position of the head by then.
+    /// The monotonic time at which the compactor's last transaction began.
     began_at: Duration,
-    position: u64,
+    /// The position of the head at the last peek. The copy cannot stand in for the first, since it may be far behind.
+    position: Option<u64>,
 }
 
 pub(super) async fn compact(journal: Journal<'_, impl RedisBackend>, usage: &SerialUsage, engine: &Engine, copies: &Offers) {
@@ -67,12 +69,12 @@ pub(super) async fn compact(journal: Journal<'_, impl RedisBackend>, usage: &Ser
 
         let Offer { copy, damaged_snapshot } = copies.inbox.take();
         let mut throttle = Throttle { journal, usage, engine, pause: None, pauses: 0 };
-        let mut courtesy = Courtesy { journal, began_at: journal.backend.runtime().monotonic(), position: copy.position() };
+        let mut pacer = Pacer { journal, began_at: journal.backend.runtime().monotonic(), position: None };
         let pace = async |pinned_bytes| {
             throttle.on_part(pinned_bytes).await;
             // Other peers wait only briefly for the snapshot that rescues a damaged journal.
             if throttle.pause.is_none() && damaged_snapshot.is_none() {
-                courtesy.give_way().await;
+                pacer.give_way().await;
             }
         };
         if let Err(failure) = compactor.step(&journal, copy, damaged_snapshot.clone(), pace).await {
@@ -80,7 +82,7 @@ pub(super) async fn compact(journal: Journal<'_, impl RedisBackend>, usage: &Ser
         }
         usage.report_pinned(journal.database, 0);
         drop(throttle);
-        courtesy.give_way().await;
+        pacer.give_way().await;
     }
 }
 
@@ -105,8 +107,8 @@ impl<B: RedisBackend> Throttle<'_, B> {
     }
 }
 
-impl<B: RedisBackend> Courtesy<'_, B> {
-    /// Call this between transactions. After a slow one, it waits while the head keeps moving.
+impl<B: RedisBackend> Pacer<'_, B> {
+    /// Call this between transactions. After a slow one, it waits while the head keeps moving slowly.
     async fn give_way(&mut self) {
         mutant!(CompactorNeverGivesWay, return);
         let runtime = self.journal.backend.runtime();
@@ -114,7 +116,7 @@ impl<B: RedisBackend> Courtesy<'_, B> {
 
         if took >= SLOW_TRANSACTION {
             for _ in 0..PAUSES_MAX {
-                if !self.has_head_moved().await {
+                if !self.is_head_moving_slowly().await {
                     break;
                 }
                 runtime.sleep(took.min(PAUSE_MAX)).await;
@@ -123,7 +125,9 @@ impl<B: RedisBackend> Courtesy<'_, B> {
         self.began_at = runtime.monotonic();
     }
 
-    async fn has_head_moved(&mut self) -> bool {
-        self.journal.peek().await.is_ok_and(|head| std::mem::replace(&mut self.position, head.position) != head.position)
+    async fn is_head_moving_slowly(&mut self) -> bool {
+        let Ok(head) = self.journal.peek().await else { return false };
+        let earlier = self.position.replace(head.position);
+        earlier.is_none_or(|earlier| (1..=SLOW_WRITER_ENTRIES_MAX).contains(&head.position.saturating_sub(earlier)))
     }
 }

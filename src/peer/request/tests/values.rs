@@ -73,7 +73,8 @@ fn reads_at_any_peer_take_one_message_for_each_owner_and_none_between_owners() {
 
 #[test]
 fn values_of_medium_size_are_left_out_without_room_wherever_they_come_from() {
-    let (mut cluster, keys) = (TestCluster::new(5), keys(12));
+    let mut cluster = TestCluster::new(5);
+    let keys = keys(12);
     let id = begin_writes(&mut cluster, 0, &keys, |_| vec![b'x'; 20_000].into(), 0);
     finish_writes(&mut cluster, id);
 
