@@ -1,0 +1,98 @@
+"""The tickets of a helpdesk, and the queries on them, each in the form of henge and of MongoDB."""
+
+import random
+from collections.abc import Iterator
+from dataclasses import dataclass
+from typing import Any
+from urllib.parse import quote
+
+COLLECTION = "tickets"
+# Every key begins with this. Its brace is not closed, so it has no hash tag, and a query on it goes to all partitions.
+ALL_TENANTS = "{tenant"
+TENANTS_MAX = 100
+# A tenth of a tenant's tickets are open, and the newest 20 should be only some of those.
+TENANT_TICKETS_MIN = 500
+CUSTOMER_TICKETS = 10
+ASSIGNEE_TICKETS = 1_000
+NEWEST_TICKETS = 20
+PAGE_TICKETS = 10
+# A prime above any number of tickets, so that multiplying by it permutes their numbers.
+SCATTER = 2_654_435_761
+# With the other fields, this makes about 1,000 bytes of JSON.
+DESCRIPTION_BYTES = 640
+# Tickets quote from a text that is too long for a block of them to repeat itself, and so to compress unusually well.
+RANDOM = random.Random(0)
+WORDS = ["".join(RANDOM.choices("etaoinshrdlucmfw", k=RANDOM.randint(2, 9))) for _ in range(5_000)]
+TEXT = " ".join(RANDOM.choices(WORDS, k=200_000))
+# Without it, an overloaded peer would end a page early.
+DEADLINE_MS = 60_000
+
+
+@dataclass
+class Query:
+    url: str
+    command: dict[str, Any]
+
+
+def keys_url(prefix: str, *parameters: str) -> str:
+    return "/keys?" + "&".join(quote(part, safe="=") for part in (f"prefix={prefix}", *parameters, f"deadline={DEADLINE_MS}"))
+
+
+class Helpdesk:
+    """`size` is the number of tickets, a multiple of ASSIGNEE_TICKETS."""
+
+    def __init__(self, size: int) -> None:
+        self.size = size
+        self.tenants = min(TENANTS_MAX, size // TENANT_TICKETS_MIN)
+
+    def key(self, number: int) -> str:
+        return f"{{tenant{number % self.tenants}}}ticket:{number}"
+
+    def ticket(self, number: int) -> dict[str, Any]:
+        position, tenant = divmod(number, self.tenants)
+        # The tickets of a customer or assignee are neighbours neither by key nor by the time of their insertion.
+        scattered = number * SCATTER % self.size
+        customer = f"c{scattered // CUSTOMER_TICKETS}"
+        created = 1_700_000_000 + 30 * number
+        offset = number * SCATTER % (len(TEXT) - DESCRIPTION_BYTES)
+        return {
+            "_id": self.key(number),
+            "tenant": f"tenant{tenant}",
+            "customer": customer,
+            # load.rs counts the tickets in a response by this domain.
+            "email": f"{customer}@example.org",
+            "assignee": f"a{scattered // ASSIGNEE_TICKETS}",
+            "status": "open" if position % 10 == 0 else "closed",
+            "priority": offset % 4,
+            "channel": ("email", "chat", "phone")[offset % 3],
+            "created": created,
+            "updated": created + offset % 86_400,
+            "replies": offset % 12,
+            "escalated": offset % 17 == 0,
+            "tags": [WORDS[offset % 50], WORDS[50 + offset % 49]],
+            "subject": TEXT[offset // 2 : offset // 2 + 60],
+            "description": TEXT[offset : offset + DESCRIPTION_BYTES],
+        }
+
+    def matches(self) -> Iterator[Query]:
+        for number in range(self.size // CUSTOMER_TICKETS):
+            url = keys_url(ALL_TENANTS, f'where=customer="c{number}"', "values")
+            yield Query(url, {"find": COLLECTION, "filter": {"customer": f"c{number}"}})
+
+    def newest(self) -> Iterator[Query]:
+        for number in range(self.tenants):
+            parameters = ['where=status="open"', "order=created", "reverse", f"limit={NEWEST_TICKETS}", "values"]
+            conditions = {"tenant": f"tenant{number}", "status": "open"}
+            command = {"find": COLLECTION, "filter": conditions, "sort": {"created": -1}, "limit": NEWEST_TICKETS}
+            yield Query(keys_url(f"{{tenant{number}}}ticket:", *parameters), command)
+
+    def counts(self) -> Iterator[Query]:
+        for number in range(self.size // ASSIGNEE_TICKETS):
+            url = keys_url(ALL_TENANTS, f'where=assignee="a{number}"', "count")
+            yield Query(url, {"count": COLLECTION, "query": {"assignee": f"a{number}"}})
+
+    def pages(self) -> Iterator[Query]:
+        keys = sorted(map(self.key, range(self.size)))
+        for key in keys[:-PAGE_TICKETS:PAGE_TICKETS]:
+            url = keys_url(ALL_TENANTS, f"after={key}", f"limit={PAGE_TICKETS}", "values")
+            yield Query(url, {"find": COLLECTION, "filter": {"_id": {"$gt": key}}, "sort": {"_id": 1}, "limit": PAGE_TICKETS})
