@@ -31,7 +31,7 @@ def submit(page: Page, name: str) -> None:
 
 def edit(page: Page, old: str, new: str) -> None:
     click(page, "Edit")
-    text = page.locator("textarea")
+    text = page.locator("dialog textarea")
     assert old in text.input_value()
     text.fill(text.input_value().replace(old, new))
 
@@ -95,10 +95,10 @@ def test_search_create_and_delete_by_keyboard_on_a_phone(page: Page, peer: HttpP
     click(page, "New key")
     for key, text, error in [("page/000", "1", "already exists"), ("page/new", "{", "not valid JSON")]:
         page.get_by_label("Key", exact=True).fill(key)
-        page.locator("textarea").fill(text)
+        page.locator("dialog textarea").fill(text)
         page.keyboard.press("Control+Enter")
         expect(page.get_by_role("alert")).to_contain_text(error)
-    page.locator("textarea").fill('{"a": 1.50}')
+    page.locator("dialog textarea").fill('{"a": 1.50}')
     submit(page, "Create")
     assert peer.get("/kv/page/new").text == '{"a":1.50}'
 
@@ -113,10 +113,10 @@ def test_an_edit_changes_only_what_was_edited(page: Page, peer: HttpPeer) -> Non
     click(page, "Edit")
     expect(page.get_by_role("dialog")).to_contain_text("expire at different times")
     peer.put("/doc/ada/name", '"Augusta"')
-    text = page.locator("textarea").input_value()
+    text = page.locator("dialog textarea").input_value()
     for old, new in [("London", "Paris"), ('"gone": 1,', ""), ('"William"', "null"), ("-0\n", "-0, 2.50"), ('"x": 1', '"x": 2')]:
         text = text.replace(old, new)
-    page.locator("textarea").fill(text)
+    page.locator("dialog textarea").fill(text)
     submit(page, "Save")
     assert peer.get("/doc/ada").text == (
         f'{{"__proto__":{{"x":2}},"city":"Paris",{numbers[:-1]},2.50],"name":"Augusta","session":"s","spouse":null,"visits":1}}'
@@ -232,7 +232,7 @@ def test_an_edit_keeps_a_sorted_set_and_its_expiry(page: Page, peer: HttpPeer, r
     expect(page.get_by_role("alert")).to_contain_text("must be a number")
 
     redis.expireat("ranking", 4_000_000_000)
-    page.locator("textarea").fill('{"a": 2000, "b": 2E-0, "c": 1e-7}')
+    page.locator("dialog textarea").fill('{"a": 2000, "b": 2E-0, "c": 1e-7}')
     submit(page, "Save")
     assert redis.zrange("ranking", 0, -1, withscores=True) == [(b"c", 1e-7), (b"b", 2), (b"a", 2000)]
     redis.zrem("ranking", "b")
@@ -407,7 +407,7 @@ def test_a_change_of_the_format_keeps_the_bytes(page: Page, peer: HttpPeer) -> N
     peer.put("/kv/spelled", b"hi\xff", "application/octet-stream")
     open_key(page, peer, "spelled")
     click(page, "Edit")
-    chosen, text = page.get_by_label("Format"), page.locator("textarea")
+    chosen, text = page.get_by_label("Format"), page.locator("dialog textarea")
     chosen.select_option("text")
     expect(page.get_by_role("dialog")).to_contain_text("not text")
     expect(chosen).to_have_value("hex")
@@ -429,13 +429,13 @@ def test_siblings_are_merged_by_typing_and_a_survivor_is_reported(page: Page, pe
 
     click(page, "Type a merged value")
     peer.put("/doc/basket/items", '["tea"]', context=context)
-    page.locator("textarea").fill('["milk", "eggs"]')
+    page.locator("dialog textarea").fill('["milk", "eggs"]')
     click(page, "Save")
     expect(page.get_by_role("dialog").last).to_contain_text("Another client has changed the field items")
     click(page, "Cancel")
-    expect(page.locator("textarea")).to_have_value('["milk", "eggs"]')
+    expect(page.locator("dialog textarea")).to_have_value('["milk", "eggs"]')
 
-    page.locator("textarea").fill('["milk", "eggs", "tea"]')
+    page.locator("dialog textarea").fill('["milk", "eggs", "tea"]')
     click(page, "Save")
     agree(page, "tea", "Keep anyway")
     expect(page.locator("#toast")).to_have_text("Resolved")
@@ -532,7 +532,7 @@ def test_a_new_key_starts_with_the_prefix_of_the_token(page: Page, cluster: list
     expect(name).to_have_value("shop/")
 
     name.fill("elsewhere")
-    page.locator("textarea").fill("1")
+    page.locator("dialog textarea").fill("1")
     click(page, "Create")
     expect(page.get_by_role("alert")).to_contain_text("Not allowed")
     name.fill("shop/a")
@@ -554,6 +554,6 @@ def test_each_database_has_its_own_keys(page: Page, peer: HttpPeer, redis: Redis
 
     click(page, "New key")
     page.get_by_label("Key", exact=True).fill("created")
-    page.locator("textarea").fill("1")
+    page.locator("dialog textarea").fill("1")
     submit(page, "Create")
     assert [client.get("created") for client in (redis, third)] == [None, b"1"]

@@ -200,6 +200,30 @@ interface Entry {
   expiresAt: number | null;
 }
 
+/** The form of the key browser. Without an order or fields, those are empty. */
+interface KeyQuery {
+  conditions: string[];
+  order: string;
+  isReverse: boolean;
+  fields: string;
+}
+
+/** What a page or a count of `/keys` says about its filter. */
+interface Findings {
+  /** Why no value could match. */
+  note?: string;
+  index?: "ready" | "building" | "refused";
+}
+
+/** A page of `/keys`. A row has an entry if the request has named fields. */
+interface KeyPage extends Findings {
+  rows: { key: Bytes; entry?: Entry }[];
+  next: string | null;
+}
+
+/** The response of `/keys?count`. It has either the count, or a part of it and the URL that goes on. */
+type KeyCount = Findings & ({ count: number } | { at_least: number; next: string });
+
 /** What a token allows. Without prefixes, it covers all keys. */
 interface Grant {
   mayWrite: boolean;

@@ -8,6 +8,7 @@ export class Problem extends Error {
   constructor(status, { detail = `the request failed with status ${status}`, next }) {
     super(`${status === 403 ? "Not allowed" : "Failed"}: ${detail}.${next ? ` Next step: ${next}.` : ""}`);
     this.status = status;
+    this.detail = detail;
   }
 
   /** @param {number} status @param {string} text The response body, which a proxy may have written. */

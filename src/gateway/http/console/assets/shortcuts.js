@@ -30,7 +30,8 @@ function moveFocus(event, step) {
 /** @param {KeyboardEvent} event */
 function focusSearch(event) {
   const { prefix, back } = currentList();
-  if (event.ctrlKey || event.metaKey || event.target === prefix || document.querySelector("dialog")) return;
+  const isTyping = event.target instanceof Element && event.target.matches("textarea, input:not([type=checkbox])");
+  if (event.ctrlKey || event.metaKey || isTyping || document.querySelector("dialog")) return;
   event.preventDefault();
   if (prefix.checkVisibility()) return prefix.focus();
   addEventListener("hashchange", () => prefix.focus(), { once: true });

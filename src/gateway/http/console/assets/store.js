@@ -63,19 +63,38 @@ function toValue(kind, body) {
   }
 }
 
-/** @param {Bytes} key @returns {Promise<Entry>} */
-export async function read(key, query = "") {
-  const { text, result } = await batch(`/batch/get${query}`, { keys: [{ base64: toBase64(key) }] });
+/**
+ * @param {Bytes} key @param {any} result The result of a read in a batch or a page.
+ * @param {() => any} parseExactly Returns the same result, with the spelling of its numbers. @returns {Entry}
+ */
+function toEntry(key, result, parseExactly) {
   /** @type {Value["kind"][][]} */
   const kinds = result.conflict_kinds ?? [];
   const hasNumbers = [result.kind, ...kinds.flat()].some((kind) => kind === "json" || kind === "counter");
-  const exact = hasNumbers ? /** @type {any} */ (parseJson(text)).results[0] : result;
+  const exact = hasNumbers ? parseExactly() : result;
   const conflicts = kinds.map((siblings, index) => {
     const { path, values } = exact.conflicts[index];
     return { path, values: siblings.map((kind, sibling) => toValue(kind, values[sibling])) };
   });
   const value = result.kind ? toValue(result.kind, exact.value) : null;
-  return { key, value, conflicts, context: result.context, expiresAt: result.ttl ? Date.now() + result.ttl * 1000 : null };
+  const expiresAt = result.ttl ? Date.now() + result.ttl * 1000 : null;
+  return { key, value, conflicts, context: result.context, expiresAt };
+}
+
+/** @param {Bytes} key */
+export async function read(key, query = "") {
+  const { text, result } = await batch(`/batch/get${query}`, { keys: [{ base64: toBase64(key) }] });
+  return toEntry(key, result, () => /** @type {any} */ (parseJson(text)).results[0]);
+}
+
+/** @param {string} url A listing of `/keys`. @returns {Promise<KeyPage>} */
+export async function readPage(url) {
+  const text = await (await request(url, { timeoutMs: TIMEOUT_MS })).text();
+  /** @type {Findings & {keys: BytesJson[], entries?: object[], next: string | null}} */
+  const { keys, entries, next, note, index } = JSON.parse(text);
+  const exact = entries && /** @type {any} */ (parseJson(text)).entries;
+  const rows = keys.map(fromJson).map((key, at) => ({ key, entry: entries && toEntry(key, entries[at], () => exact[at]) }));
+  return { rows, next, note, index };
 }
 
 /** @param {Entry} entry */

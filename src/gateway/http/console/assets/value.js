@@ -1,6 +1,6 @@
 // Displays values, always as text: documents as trees, other data as UTF-8 or hexadecimal.
 
-import { INVISIBLE, binaryText, keyText, textOf, toHex } from "./bytes.js";
+import { INVISIBLE, binaryText, keyText, textOf, toHex, utf8 } from "./bytes.js";
 import { button, html } from "./dom.js";
 import { plural, size } from "./format.js";
 import { isObject } from "./json.js";
@@ -13,6 +13,7 @@ const OPEN_DEPTH = 3;
 const OPEN_CHILDREN_MAX = 12;
 const TEXT_PREVIEW_CHARS = 64 << 10;
 const HEX_PREVIEW_BYTES = 4 << 10;
+const SUMMARY_CHARS = 300;
 
 /** The bytes as text, or null if they are binary. @param {Bytes} bytes */
 export function readableText(bytes) {
@@ -43,6 +44,15 @@ function describeJson(json) {
   if (isSortedSet(json)) return ["sorted set", plural(values.length, "member")];
   const isHash = values.length > 0 && values.every((value) => typeof value === "string");
   return [isHash ? "hash or document" : "document", plural(values.length, "field")];
+}
+
+/** A value and its siblings in a few lines of text, for a list. @param {Entry} entry */
+export function summarize({ value, conflicts }) {
+  const brief = (/** @type {Value} */ part) => ("json" in part ? JSON.stringify(part.json) : describe(part).join(", "));
+  const siblings = conflicts.map(({ path, values }) => `siblings${path && ` at ${path}`}: ${values.map(brief).join(" | ")}`);
+  const shorten = (/** @type {string} */ line) => (line.length > SUMMARY_CHARS ? `${line.slice(0, SUMMARY_CHARS)}…` : line);
+  const lines = value ? [brief(value), ...siblings] : siblings;
+  return lines.map((line) => shorten(line).replace(INVISIBLE, (character) => keyText(utf8(character)))).join("\n");
 }
 
 /** @param {Value} value */
