@@ -121,26 +121,47 @@ export class Client {
   }
 
   /**
-   * Yields each key with this prefix, in order, and its siblings. `where` has conditions such as "total>=100".
+   * Yields each key with this prefix, in order, and its siblings.
+   *
+   * `where` has conditions such as 'total>=100', 'status in ["open","held"]', 'tags has "bug"', 'email exists' or 'closed missing'.
+   * `order` is a dotted path to sort by, and leaves out the documents without a scalar there. It throws an error with status 503 if
+   * its index takes long to build: try again. `fields` cuts each document down to these dotted paths.
+   *
    * Keys that hold raw bytes are left out. A key is a Buffer only if it is not UTF-8. Pages are fetched as they are needed, and are
    * not a snapshot.
    * @param {Key} prefix
-   * @param {{ where?: string[], reverse?: boolean, pageSize?: number }} options
+   * @param {{ where?: string[], order?: string, reverse?: boolean, fields?: string[], pageSize?: number }} options
    * @returns {AsyncGenerator<[Key, any[]]>}
    */
-  async *scan(prefix, { where = [], reverse = false, pageSize = 100 } = {}) {
-    const conditions = where.map((condition) => `&where=${percentEncode(condition)}`).join("");
-    const target = `/keys?prefix=${percentEncode(prefix)}&values&reverse=${reverse}&limit=${pageSize}${conditions}`;
+  async *scan(prefix, { where = [], order, reverse = false, fields = [], pageSize = 100 } = {}) {
+    let target = `${filterPath(prefix, where)}&values&reverse=${reverse}&limit=${pageSize}`;
+    if (order !== undefined) target += `&order=${percentEncode(order)}`;
+    if (fields.length > 0) target += `&fields=${percentEncode(fields.join(","))}`;
+
+    // The empty path keeps the whole document.
+    const paths = fields.length > 0 ? fields.map(namesOf) : [[]];
     for await (const page of this.#pages("GET", target)) {
       for (const entry of page.entries) {
         const kinds = [entry.kind, entry.conflict_kinds].flat(2);
         if (kinds.includes("bytes") || kinds.includes("object")) continue;
         const key = typeof entry.key === "string" ? entry.key : Buffer.from(entry.key.base64, "base64");
         // A page lists conflicts field by field, so whole documents take another read. The key may be gone by then.
-        const values = entry.conflicts ? (await this.get(key)).values : [entry.value];
+        const values = entry.conflicts ? (await this.get(key)).values.map((value) => cut(value, paths)) : [entry.value];
         if (values.length > 0) yield [key, values];
       }
     }
+  }
+
+  /**
+   * The number of keys with this prefix that meet the conditions, which are those of `scan`. It is not a snapshot.
+   * @param {Key} prefix
+   * @param {{ where?: string[] }} options
+   * @returns {Promise<number>}
+   */
+  async count(prefix, { where = [] } = {}) {
+    // A count that runs out of time has a `next`, which carries the sum so far.
+    const parts = await Array.fromAsync(this.#pages("GET", `${filterPath(prefix, where)}&count`));
+    return parts.at(-1).count;
   }
 
   /**
@@ -176,7 +197,7 @@ export class Client {
     while (target !== null) {
       const page = await this.#request(method, target, { repeatable: true });
       yield page;
-      target = page.next;
+      target = page.next ?? null;
     }
   }
 
@@ -255,6 +276,39 @@ async function send(peer, options, body) {
  */
 function documentPath(key, path = []) {
   return `/doc/${percentEncode(key)}${path.map((name) => `/${percentEncode(name)}`).join("")}`;
+}
+
+/**
+ * @param {Key} prefix
+ * @param {string[]} where
+ */
+function filterPath(prefix, where) {
+  return `/keys?prefix=${percentEncode(prefix)}${where.map((condition) => `&where=${percentEncode(condition)}`).join("")}`;
+}
+
+/**
+ * The names of a dotted path, in which \. is a dot, \\ a backslash and \e the empty name.
+ * @param {string} path
+ */
+function namesOf(path) {
+  const names = path.trim().match(/(?:\\.|[^.\\])+/g) ?? [];
+  return names.map((name) => (name === "\\e" ? "" : name.replace(/\\(.)/g, "$1")));
+}
+
+/**
+ * Keeps only these paths, as `fields` does in a page. An array is kept whole.
+ * @param {any} value
+ * @param {string[][]} paths
+ * @returns {any}
+ */
+function cut(value, paths) {
+  const isWhole = (/** @type {string[]} */ path) => path.length === 0;
+  if (paths.some(isWhole) || !(value instanceof Object) || Array.isArray(value)) return value;
+  const kept = Object.entries(value).flatMap(([name, member]) => {
+    const below = paths.filter(([first]) => first === name).map((path) => path.slice(1));
+    return below.some(isWhole) || (below.length > 0 && member instanceof Object) ? [[name, cut(member, below)]] : [];
+  });
+  return Object.fromEntries(kept);
 }
 
 /** @param {Key} key */

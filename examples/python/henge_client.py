@@ -6,6 +6,7 @@ connection: a kept one may have been closed by the peer, which would leave the o
 
 import base64
 import json
+import re
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import closing
 from dataclasses import dataclass
@@ -88,15 +89,33 @@ class Client:
         self._request("POST", _document(key, path), _encode({"add": add, "remove": remove}), repeatable=True)
 
     def scan(
-        self, prefix: Key, *, where: Iterable[str] = (), reverse: bool = False, page_size: int = 100
+        self,
+        prefix: Key,
+        *,
+        where: Iterable[str] = (),
+        order: str | None = None,
+        reverse: bool = False,
+        fields: Iterable[str] = (),
+        page_size: int = 100,
     ) -> Iterator[tuple[Key, list[Json]]]:
-        """Yields each key with this prefix, in order, and its siblings. `where` has conditions such as "total>=100".
+        """Yields each key with this prefix, in order, and its siblings.
+
+        `where` has conditions such as 'total>=100', 'status in ["open","held"]', 'tags has "bug"', 'email exists' or
+        'closed missing'. `order` is a dotted path to sort by, and leaves out the documents without a scalar there. It raises an
+        error with status 503 if its index takes long to build: try again. `fields` cuts each document down to these dotted paths.
 
         Keys that hold raw bytes are left out. A key is bytes only if it is not UTF-8. Pages are fetched as they are needed, and are
         not a snapshot.
         """
-        query = [("prefix", prefix), ("values", "true"), ("reverse", str(reverse).lower()), ("limit", str(page_size))]
-        query += [("where", condition) for condition in where]
+        fields = _strings("fields", fields)
+        query = [*_filter(prefix, where), ("values", "true"), ("reverse", str(reverse).lower()), ("limit", str(page_size))]
+        if order is not None:
+            query.append(("order", order))
+        if fields:
+            query.append(("fields", ",".join(fields)))
+
+        # The empty path keeps the whole document.
+        paths = [_names(field) for field in fields] or [[]]
         for page in self._pages("GET", "/keys?" + urlencode(query)):
             for entry in page["entries"]:
                 kinds = {entry.get("kind")}.union(*entry.get("conflict_kinds", []))
@@ -104,9 +123,15 @@ class Client:
                     continue
                 key = entry["key"] if isinstance(entry["key"], str) else base64.b64decode(entry["key"]["base64"])
                 # A page lists conflicts field by field, so whole documents take another read. The key may be gone by then.
-                values = self.get(key).values if "conflicts" in entry else [entry["value"]]
+                values = [_cut(value, paths) for value in self.get(key).values] if "conflicts" in entry else [entry["value"]]
                 if values:
                     yield key, values
+
+    def count(self, prefix: Key, *, where: Iterable[str] = ()) -> int:
+        """The number of keys with this prefix that meet the conditions, which are those of `scan`. It is not a snapshot."""
+        # A count that runs out of time has a `next`, which carries the sum so far.
+        *_, last = self._pages("GET", "/keys?" + urlencode([*_filter(prefix, where), ("count", "true")]))
+        return int(last["count"])
 
     def delete_prefix(self, prefix: Key) -> int:
         """Deletes the keys with this prefix, and returns their number, which is too low if a response was lost.
@@ -136,7 +161,7 @@ class Client:
         while target is not None:
             page = self._request(method, target, repeatable=True)
             yield page
-            target = page["next"]
+            target = page.get("next")
 
     def _request(
         self, method: str, target: str, body: bytes | None = None, context: str | None = None, *, repeatable: bool, wait: int = 0
@@ -201,6 +226,34 @@ def _document(key: Key, path: Sequence[str] = ()) -> str:
     if isinstance(path, str):
         raise TypeError(f"path must be a list of names, such as [{path!r}]")
     return "/doc/" + "/".join(quote(segment, safe="") for segment in (key, *path))
+
+
+def _filter(prefix: Key, where: Iterable[str]) -> list[tuple[str, Key]]:
+    return [("prefix", prefix), *(("where", condition) for condition in _strings("where", where))]
+
+
+def _strings(name: str, strings: Iterable[str]) -> list[str]:
+    if isinstance(strings, str):
+        raise TypeError(f"{name} must be a list, such as [{strings!r}]")
+    return list(strings)
+
+
+def _names(path: str) -> list[str]:
+    r"""The names of a dotted path, in which \. is a dot, \\ a backslash and \e the empty name."""
+    names = re.findall(r"(?:\\.|[^.\\])+", path.strip())
+    return ["" if name == r"\e" else re.sub(r"\\(.)", r"\1", name) for name in names]
+
+
+def _cut(value: Json, paths: list[list[str]]) -> Json:
+    """Keeps only these paths, as `fields` does in a page. An array is kept whole."""
+    if [] in paths or not isinstance(value, dict):
+        return value
+    kept = {}
+    for name, member in value.items():
+        below = [rest for first, *rest in paths if first == name]
+        if [] in below or (below and isinstance(member, dict | list)):
+            kept[name] = _cut(member, below)
+    return kept
 
 
 def _encode(value: Json) -> bytes:

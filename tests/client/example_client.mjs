@@ -62,6 +62,39 @@ test("scans follow pages and return whole siblings", async () => {
   assert.deepEqual(await collect(db.scan("order:")), []);
 });
 
+test("queries filter, order, count and cut", async () => {
+  const db = connect();
+  await db.put("ticket:a", { rank: 3, status: "open", tags: ["a&b"] });
+  await db.put("ticket:b", { rank: 1, status: "held", tags: [] });
+  await db.put("ticket:c", { rank: 2, status: "done", closed: true });
+  for (const [where, expected] of [
+    [['status in ["open","held"]'], ["ticket:b", "ticket:a"]],
+    [['tags has "a&b"', "closed missing"], ["ticket:a"]],
+    [["closed exists"], ["ticket:c"]],
+    [[], ["ticket:b", "ticket:c", "ticket:a"]],
+  ]) {
+    assert.deepEqual(await Array.fromAsync(db.scan("ticket:", { where, order: "rank", pageSize: 1 }), ([key]) => key), expected);
+    assert.equal(await db.count("ticket:", { where }), expected.length);
+  }
+
+  const found = db.scan("ticket:", { order: "rank", reverse: true, fields: ["rank", "closed"], pageSize: 2 });
+  const values = await Array.fromAsync(found, ([, siblings]) => siblings);
+  assert.deepEqual(values, [[{ rank: 3 }], [{ rank: 2, closed: true }], [{ rank: 1 }]]);
+  await assert.rejects(db.count("ticket:", { where: ["status=open"] }), /400: condition 1 is invalid/);
+});
+
+test("siblings are cut like other documents", async () => {
+  const db = connect();
+  const document = { "a.b": { c: 1, d: 2 }, "": 3, list: [4, 5], flat: 6, other: 7 };
+  await db.put("cut:plain", document);
+  const { context } = await db.get("cut:siblings");
+  for (const other of [8, 9]) await db.put("cut:siblings", { ...document, other }, context);
+
+  const kept = { "a.b": { c: 1 }, "": 3, list: [4, 5] };
+  const found = await collect(db.scan("cut:", { fields: ["a\\.b.c", "\\e", "list.0", "flat.x"] }));
+  assert.deepEqual(Object.fromEntries(found), { "cut:plain": [kept], "cut:siblings": [kept, kept] });
+});
+
 test("a false condition is definite", async () => {
   const db = connect();
   const operations = [
@@ -121,6 +154,12 @@ test("other writes are repeated, and remember an unknown attempt", async () => {
     assert.deepEqual(await outcome(call, ["drop", 412]), [412, true]);
   }
   assert.deepEqual(await outcome((db) => db.get("k"), ["drop", 504]), [504, false]);
+});
+
+test("a count goes on where it ran out of time", async () => {
+  const answers = { "/keys?prefix=k&count": { at_least: 2, next: "/keys?counted=2" }, "/keys?counted=2": { count: 5 } };
+  const handler = (request, response) => response.end(JSON.stringify(answers[request.url]));
+  assert.equal(await withServer(handler, (url) => new Client([url]).count("k")), 5);
 });
 
 test("a silent peer times out", async () => {

@@ -1,5 +1,6 @@
 """Checks the example client for Python. The arguments are the URLs of a dead peer and of live ones."""
 
+import json
 import sys
 import threading
 import unittest
@@ -53,6 +54,35 @@ class RealPeers(unittest.TestCase):
         self.assertEqual(self.db.delete_prefix("order:"), 6)
         self.assertEqual(list(self.db.scan("order:")), [])
 
+    def test_queries_filter_order_count_and_cut(self):
+        self.db.put("ticket:a", {"rank": 3, "status": "open", "tags": ["a&b"]})
+        self.db.put("ticket:b", {"rank": 1, "status": "held", "tags": []})
+        self.db.put("ticket:c", {"rank": 2, "status": "done", "closed": True})
+        for where, expected in [
+            (['status in ["open","held"]'], ["ticket:b", "ticket:a"]),
+            (['tags has "a&b"', "closed missing"], ["ticket:a"]),
+            (["closed exists"], ["ticket:c"]),
+            ([], ["ticket:b", "ticket:c", "ticket:a"]),
+        ]:
+            self.assertEqual([key for key, _ in self.db.scan("ticket:", where=where, order="rank", page_size=1)], expected)
+            self.assertEqual(self.db.count("ticket:", where=where), len(expected))
+
+        found = self.db.scan("ticket:", order="rank", reverse=True, fields=["rank", "closed"], page_size=2)
+        self.assertEqual([values for _, values in found], [[{"rank": 3}], [{"rank": 2, "closed": True}], [{"rank": 1}]])
+        self.assertRaisesRegex(HengeError, "400: condition 1 is invalid", self.db.count, "ticket:", where=["status=open"])
+        self.assertRaises(TypeError, list, self.db.scan("ticket:", fields="rank"))
+
+    def test_siblings_are_cut_like_other_documents(self):
+        document = {"a.b": {"c": 1, "d": 2}, "": 3, "list": [4, 5], "flat": 6, "other": 7}
+        self.db.put("cut:plain", document)
+        context = self.db.get("cut:siblings").context
+        for other in [8, 9]:
+            self.db.put("cut:siblings", {**document, "other": other}, context)
+
+        kept = {"a.b": {"c": 1}, "": 3, "list": [4, 5]}
+        found = dict(self.db.scan("cut:", fields=[r"a\.b.c", r"\e", "list.0", "flat.x"]))
+        self.assertEqual(found, {"cut:plain": [kept], "cut:siblings": [kept, kept]})
+
     def test_a_false_condition_is_definite(self):
         operations = [{"key": "{t}count", "increment": 1}, {"key": "{t}request", "if_absent": True, "json": True}]
         self.assertEqual(self.db.transact(operations)["results"][0]["sum"], 1)
@@ -63,13 +93,18 @@ class RealPeers(unittest.TestCase):
 
 
 class Scripted(BaseHTTPRequestHandler):
-    """Gives each request the next of the server's `answers`: a status, or "drop" to close the connection."""
+    """Gives each request the next of the server's `answers`: a status, a body, or "drop" to close the connection."""
 
     def answer(self):
         self.rfile.read(int(self.headers.get("Content-Length", 0)))
         self.server.tokens.append(self.headers["Authorization"])
+        self.server.targets.append(self.path)
         answer = self.server.answers.pop(0)
-        if answer != "drop":
+        if isinstance(answer, dict):
+            self.send_response_only(200)
+            self.end_headers()
+            self.wfile.write(json.dumps(answer).encode())
+        elif answer != "drop":
             self.send_response_only(answer)
             self.end_headers()
 
@@ -81,6 +116,7 @@ class Retries(unittest.TestCase):
         """The status and `outcome_unknown` of the call's error, if any. It must use up exactly these answers."""
         with ThreadingHTTPServer(("127.0.0.1", 0), Scripted) as server:
             server.answers, server.tokens = list(answers), []
+            server.targets = self.targets = []
             threading.Thread(target=server.serve_forever, args=[0.001]).start()
             url = f"http://127.0.0.1:{server.server_port}"
             try:
@@ -110,6 +146,11 @@ class Retries(unittest.TestCase):
             self.assertEqual(self.outcome(call, [504, 503]), (503, True))
             self.assertEqual(self.outcome(call, ["drop", 412]), (412, True))
         self.assertEqual(self.outcome(lambda db: db.get("k"), ["drop", 504]), (504, False))
+
+    def test_a_count_goes_on_where_it_ran_out_of_time(self):
+        answers = [{"at_least": 2, "next": "/keys?counted=2"}, 503, {"count": 5}]
+        self.assertIsNone(self.outcome(lambda db: self.assertEqual(db.count("k"), 5), answers))
+        self.assertEqual(self.targets[1:], ["/keys?counted=2"] * 2)
 
     def test_a_silent_peer_times_out(self):
         # The kernel accepts the connection, and nothing ever reads from it.
