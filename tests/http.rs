@@ -820,7 +820,7 @@ async fn modelling_doc_examples_print_the_documented_output() {
 
 /// Runs the commands of a page against a new `henge up`, and compares their output with the page.
 async fn check_page(name: &str, page: &str, commands_min: usize) {
-    if !tools::available("curl", &["--version"]) {
+    if !["curl", "jq"].iter().all(|tool| tools::available(tool, &["--version"])) {
         return;
     }
     let folder = Folder::new(name);
