@@ -33,6 +33,7 @@ chapters! {
     three_sites_survive_one_loss_and_a_lone_site_serves_itself: "12-distant-sites.md",
     every_peer_appends_to_one_journal: "13-journal.md",
     a_cursor_outlives_the_peers_that_issued_it: "14-change-feed.md",
+    a_query_reads_only_the_keys_on_which_owners_differ: "15-indexes.md",
 }
 
 fn guide() -> PathBuf {
