@@ -171,7 +171,8 @@ impl World {
             }
             Fault::Pause => {
                 let length = rng.log_uniform(10_000, 3_000_000);
-                self.nodes[n].paused_until = self.time + length;
+                // The events of a paused peer have been deferred already, so a second pause cannot shorten the first.
+                self.nodes[n].paused_until = self.nodes[n].paused_until.max(self.time + length);
                 self.record(name, |world| format!("{} is paused for {} ms", world.nodes[n].name, length / 1_000));
                 self.trace.event(self.time, format_args!("pause {n} {length}"), || {
                     format!("{} is paused for {} ms", self.nodes[n].name, length / 1_000)
