@@ -1189,4 +1189,6 @@ rules! {
     AsOfIgnoresExpiry("as_of_ignores_expiry", "ops", Gate),
     /// A consumer does not refresh a key whose value has expired.
     ExpiryUnrefreshed("expiry_unrefreshed", "ops", Gate),
+    /// A delete without a context stays unknown for its retries, although its acknowledgements arrive after its timeout.
+    LateAcksIgnored("late_acks_ignored", "peer", Gate),
 }

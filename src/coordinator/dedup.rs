@@ -45,7 +45,7 @@ pub enum FirstAttempt {
     UnderWay,
     /// Acknowledged with at least the retry's write concern.
     Acknowledged(Arc<Acknowledged>),
-    /// Ended without such an acknowledgement, or interrupted by a restart.
+    /// Ended without such an acknowledgement so far, or interrupted by a restart.
     Unknown,
 }
 

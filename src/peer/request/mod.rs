@@ -28,6 +28,7 @@ mod folding;
 pub(super) mod forward;
 mod hedge;
 pub(super) mod large_read;
+mod late_delete;
 mod local_entry;
 mod local_read;
 pub(super) mod locked;
@@ -67,7 +68,7 @@ use batched_read::{BatchedReads, PartitionHashes};
 use bytes::Bytes;
 use drain::Drain;
 use large_read::LargeReplies;
-use operation::{Caller, Machine};
+use operation::{ActiveOperation, Caller, Machine};
 use ordered_delete::OrderedDelete;
 use pending_transaction::PendingCall;
 use rand::rngs::ChaCha8Rng;
@@ -104,6 +105,7 @@ pub(super) struct Requests {
     /// Deletes in their probe round, with the dedup entries to log when they take effect.
     probes: BTreeMap<(Bytes, OperationId), Option<DedupEntry>>,
     ordered_deletes: BTreeMap<OperationId, OrderedDelete>,
+    late_deletes: BTreeMap<OperationId, ActiveOperation>,
     diverted: Vec<Diverted>,
     /// How many of the operations are transactions, which `peer::transaction` counts and limits.
     forwarded_transactions: usize,
@@ -151,6 +153,7 @@ impl Requests {
             drain: Drain::default(),
             probes: BTreeMap::new(),
             ordered_deletes: BTreeMap::new(),
+            late_deletes: BTreeMap::new(),
             diverted: Vec::new(),
             forwarded_transactions: 0,
             earlier_epochs: BTreeSet::new(),
@@ -197,6 +200,7 @@ impl Requests {
     pub fn end_epoch(&mut self, cx: &mut Cx<'_>, replica: &mut Replica) {
         self.abandon_read_rounds(cx, replica, |_| true);
         self.end_waiting_reads(cx, replica, u64::MAX);
+        self.late_deletes.clear();
         self.earlier_epochs = self.operations.iter().map(|(id, _)| id).collect();
     }
 

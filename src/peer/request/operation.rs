@@ -408,6 +408,7 @@ impl Requests {
             ReplyTo::Nowhere => {}
             to => send_reply(cx, to, failure.into(), Lsn(0)),
         }
+        self.keep_late_delete(id, operation);
     }
 
     pub fn end_overdue_operations(&mut self, cx: &mut Cx<'_>, replica: &mut Replica) {

@@ -86,7 +86,12 @@ impl Requests {
     /// Handles a replica's ack of a write.
     pub fn on_write_applied(&mut self, cx: &mut Cx<'_>, replica: &mut Replica, from: MemberId, id: OperationId, applied: &Applied) {
         self.skipped_chunks.on_applied(from, id);
-        let Some(operation) = self.operations.get_mut(&id) else { return };
+        let Some(operation) = self.operations.get_mut(&id) else {
+            if !self.late_deletes.is_empty() {
+                self.on_late_ack(cx, replica, from, id, applied);
+            }
+            return;
+        };
         let Machine::Write { write, .. } = &mut operation.machine else { return };
 
         // The value may be a counter. The lock of a Redis command already orders it with the increments.

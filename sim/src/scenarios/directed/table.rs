@@ -759,6 +759,7 @@ pub const DIRECTED: &[Directed] = &[
         detects: &[Rule::FilterAtOneReplica, Rule::FilterIgnoresSiblings],
     },
     Directed { name: "orders equal the model", run: ranges::orders_equal_the_model, detects: &[Rule::OrderKeepsFirstKeys] },
+    Directed { name: "acknowledgements arrive late", run: duplicates::acks_arrive_late, detects: &[Rule::LateAcksIgnored] },
     Directed { name: "scans equal the model", run: ranges::scans_equal_the_model, detects: &[Rule::RangeSkipsUnreadKeys] },
     Directed {
         name: "a JSON addition meets a number above it",
