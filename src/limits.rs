@@ -279,8 +279,16 @@ pub const EXPIRED_PER_BATCH: usize = 256;
 pub(crate) const FILTER_CONDITIONS_MAX: usize = 8;
 /// The values of an `in` condition, and the paths that a scan may ask for.
 pub(crate) const FILTER_OPERANDS_MAX: usize = 100;
-/// The bytes of a string, or digits of a number, that decide its place in an order. They are part of the cursor.
+/// The bytes of a string, or pairs of digits of a number, that an index holds, and that decide its place in an order.
 pub(crate) const ORDERED_BYTES_MAX: usize = 128;
+/// No term, and no bound of a range of terms, is longer.
+pub(crate) const TERM_BYTES_MAX: usize = ORDERED_BYTES_MAX + 32;
+/// The keys that an owner passes for one answer to a query, which bounds its step.
+pub(crate) const QUERY_KEYS_MAX: usize = 4_096;
+/// The values that a coordinator adds to one round of a query, likewise.
+pub(crate) const QUERY_VALUES_MAX: usize = 256;
+/// The indexes in use that one token may have on one prefix. Each changed key is read for all of them.
+pub(crate) const INDEXES_PER_PREFIX_MAX: usize = 64;
 /// A page of a filtered scan ends once it has examined this many keys, or values of this size (bytes).
 pub(crate) const SCAN_EXAMINED_KEYS_MAX: usize = 10_000;
 pub(crate) const SCAN_EXAMINED_BYTES_MAX: usize = 64 << 20;

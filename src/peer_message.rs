@@ -11,6 +11,7 @@ use crate::message::forwarding::ForwardMessage;
 use crate::message::heartbeat::Heartbeat;
 use crate::message::key_group::Retirements;
 use crate::message::lock::LockMessage;
+use crate::message::query::QueryMessage;
 use crate::message::values::ValueMessage;
 use crate::message::writes::{ReplicatedWrite, WriteRefusal};
 use crate::message::{
@@ -78,6 +79,8 @@ pub enum PeerMessage {
     Channels(ChannelEnvelope),
     /// A step of the change feed.
     Feed(Box<FeedMessage>),
+    /// A round of a query.
+    Query(Box<QueryMessage>),
 }
 
 impl PeerMessage {

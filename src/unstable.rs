@@ -200,13 +200,13 @@ pub mod wire {
         RefusalCode, Refused, Role, StreamReply, StreamRequest, UploadRequest, Versions, WireError, decode_access_reply,
         decode_access_request, decode_admin_reply, decode_admin_request, decode_authenticate, decode_authenticated, decode_batch,
         decode_channels, decode_control, decode_folders, decode_frontend_addresses, decode_heartbeat, decode_hello, decode_lock,
-        decode_message, decode_partial_fetch, decode_refused, decode_reply, decode_request, decode_retired, decode_reverse_list,
-        decode_stream_data, decode_stream_reply, decode_stream_request, decode_token_sync, decode_transaction,
+        decode_message, decode_partial_fetch, decode_query_message, decode_refused, decode_reply, decode_request, decode_retired,
+        decode_reverse_list, decode_stream_data, decode_stream_reply, decode_stream_request, decode_token_sync, decode_transaction,
         decode_transaction_reply, decode_values, encode_access_reply, encode_access_request, encode_admin_reply,
         encode_admin_request, encode_authenticate, encode_authenticated, encode_channels, encode_control, encode_folders,
         encode_fragment, encode_frontend_addresses, encode_heartbeat, encode_hello, encode_lock, encode_message,
-        encode_partial_fetch, encode_refused, encode_reply, encode_request, encode_retired, encode_reverse_list,
-        encode_stream_data, encode_stream_reply, encode_stream_request, encode_token_sync, encode_transaction,
+        encode_partial_fetch, encode_query_message, encode_refused, encode_reply, encode_request, encode_retired,
+        encode_reverse_list, encode_stream_data, encode_stream_reply, encode_stream_request, encode_token_sync, encode_transaction,
         encode_transaction_reply, encode_values, take_frame, take_stream_data_header,
     };
 }

@@ -48,6 +48,7 @@ mod numbers;
 mod objects;
 mod pause;
 mod protocol;
+mod queries;
 mod ranges;
 mod resp;
 mod restart;

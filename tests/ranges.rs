@@ -130,7 +130,7 @@ async fn every_client_counts_documents_and_learns_why_none_can_match() {
     put_tickets(&db).await;
 
     let count = async |query: &str| http.get(&format!("/keys?prefix=ticket:&count&{query}")).await.ok().json();
-    assert_eq!(count("where=tags+has+%22tag0%22&where=owner+missing").await, json!({"count": 2}));
+    assert_eq!(count("where=tags+has+%22tag0%22&where=owner+missing").await, json!({"count": 2, "index": "ready"}));
     assert_eq!(count("after=ticket:7&counted=100").await, json!({"count": 102}));
     assert_eq!(run(&cluster, "scan ticket: --count", 0).await, ("12".into(), String::new()));
     assert_eq!(run(&cluster, "scan ticket: --count --json --where created>99", 0).await, (r#"{"count":0}"#.into(), String::new()));

@@ -165,6 +165,7 @@ impl<'a> Action<'a> {
             Request::Write(write) => Action::Write(&write.key),
             Request::Read(PlainRead { key, .. }) | Request::Why(Why { key, .. }) => Action::Read(key),
             Request::Scan { list, .. } => Action::Scan(&list.prefix),
+            Request::Query(query) => Action::Scan(&query.search.prefix),
             Request::Ring | Request::Status | Request::Describe => Action::Status,
             Request::Form(_) => Action::Peer,
         }

@@ -1191,4 +1191,34 @@ rules! {
     ExpiryUnrefreshed("expiry_unrefreshed", "ops", Gate),
     /// A delete without a context stays unknown for its retries, although its acknowledgements arrive after its timeout.
     LateAcksIgnored("late_acks_ignored", "peer", Gate),
+    /// An owner lists only the keys that meet all conditions in its own replica.
+    OwnersTestAllConditions("owners_test_all_conditions", "storage", Gate),
+    /// A query asks one owner of each partition.
+    QueryAsksOneOwner("query_asks_one_owner", "peer", Gate),
+    /// A verdict stands although another owner has not listed its key.
+    LoneSightingTrusted("lone_sighting_trusted", "coordinator", Gate),
+    /// A verdict stands although the owners have different states of its key.
+    QueryIgnoresHashes("query_ignores_hashes", "coordinator", Gate),
+    /// A round of a query ends with its longest listing.
+    QueryPassesShortListing("query_passes_short_listing", "coordinator", Gate),
+    /// An owner confirms the coordinator's listing without comparing their Merkle hashes.
+    AnyFingerprintSame("any_fingerprint_same", "storage", Gate),
+    /// A query's coordinator returns its own value, although the owners agree on another state.
+    QueryReturnsOwnValue("query_returns_own_value", "peer", Gate),
+    /// An index answers without comparing its hashes with those of the tries.
+    IndexTrustedUnproven("index_trusted_unproven", "storage", Gate),
+    /// An index has only the first sibling of a field.
+    OneSiblingIndexed("one_sibling_indexed", "vclock", Gate),
+    /// An index has a counter only under its replica's own sum.
+    CounterIndexedBySum("counter_indexed_by_sum", "vclock", Gate),
+    /// An order leads although its index has counters.
+    CountersOrderedBySum("counters_ordered_by_sum", "storage", Gate),
+    /// An index takes a position in a set for a missing field.
+    SetPositionIndexed("set_position_indexed", "vclock", Gate),
+    /// A verdict stands on the beginning of a long string.
+    CutTermTrusted("cut_term_trusted", "vclock", Gate),
+    /// A verdict stands after a part of its document has expired.
+    VerdictOutlivesExpiry("verdict_outlives_expiry", "storage", Gate),
+    /// A key is returned at the term by which it was listed, although its value has another.
+    MovedKeyKeepsPlace("moved_key_keeps_place", "ops", Gate),
 }

@@ -120,7 +120,10 @@ async fn list(walk: &mut Walk, client: &Client, range: &Range, limit: u64, json:
         } else {
             let entries = walk.entries(client, range).await?.unwrap_or_default();
             for Match { key, found, .. } in &entries {
-                if shows_values { show_value(key_name(key), found, &mut text, json) } else { show_key(key, &mut text, json) }
+                match found {
+                    Some(found) => show_value(key_name(key), found, &mut text, json),
+                    None => show_key(key, &mut text, json),
+                }
             }
             entries.len()
         };

@@ -1,6 +1,7 @@
 //! `henge status`: shows the status of every member.
 
 mod followers;
+mod indexes;
 mod objects;
 mod render;
 mod security;

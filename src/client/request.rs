@@ -38,6 +38,7 @@ pub(super) fn resolve_deadline(request: &mut Request, default: Duration) -> Dura
         Request::Write(write) => &mut write.deadline_ms,
         Request::Read(read) => &mut read.deadline_ms,
         Request::Scan { list, .. } => &mut list.deadline_ms,
+        Request::Query(query) => &mut query.deadline_ms,
         Request::Why(why) => &mut why.deadline_ms,
         Request::Ring | Request::Status | Request::Describe | Request::Form(_) => return default,
     };

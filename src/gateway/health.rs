@@ -78,10 +78,10 @@ impl Health {
         self.warnings.extend(advise(texts, "see Certificates in docs/operate/security.md"));
     }
 
-    /// Adds the warnings that a member's frontends have reported.
+    /// Adds the warnings about scripts and queries that a member has reported.
     pub(crate) fn add_warnings(&mut self, name: &str, warnings: &[String]) {
         let texts = warnings.iter().map(|warning| format!("{name}: {warning}"));
-        self.warnings.extend(advise(texts, "read this peer's log, and see Errors and limits in docs/use/scripts.md"));
+        self.warnings.extend(advise(texts, "read this peer's log, and see docs/use/scripts.md or docs/reference/queries.md"));
     }
 
     /// Adds the warnings about continuous backups and mirrors.

@@ -74,6 +74,8 @@ impl Decoder {
             PeerMessage::Channels(wire::decode_channels(frame)?)
         } else if is(ExtensionKind::Feed) {
             PeerMessage::Feed(Box::new(wire::decode_feed(frame)?))
+        } else if is(ExtensionKind::QueryRound) {
+            PeerMessage::Query(Box::new(wire::decode_query_message(frame)?))
         } else if is(ExtensionKind::Control) {
             PeerMessage::Control(Box::new(wire::decode_control(frame)?))
         } else {

@@ -42,6 +42,9 @@ const PROTOCOL_BOOKMARKS: u16 = 10;
 /// The protocol from which the change feed has snapshots, and proposers have marks.
 #[cfg(feature = "server")]
 const PROTOCOL_COPIES: u16 = 10;
+/// The protocol from which owners list keys by their indexes of fields.
+#[cfg(feature = "server")]
+const PROTOCOL_QUERIES: u16 = 10;
 
 impl RingConfig {
     /// True if no member or directory can still belong to a release that merges whole values by field.
@@ -60,5 +63,11 @@ impl RingConfig {
     #[cfg(feature = "server")]
     pub(crate) fn has_copies(&self) -> bool {
         self.protocol >= PROTOCOL_COPIES
+    }
+
+    /// True if every member answers queries.
+    #[cfg(feature = "server")]
+    pub(crate) fn has_queries(&self) -> bool {
+        self.protocol >= PROTOCOL_QUERIES
     }
 }

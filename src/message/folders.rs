@@ -4,10 +4,11 @@
 use super::ScanAsk;
 use crate::limits::KEY_BYTES_MAX;
 use bytes::Bytes;
+use serde::{Deserialize, Serialize};
 use std::cmp::Ordering;
 
 /// The order in which a scan lists keys. Its cursor is the last key that it has passed, or empty at its start.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub enum Direction {
     /// Ascending byte order.
     #[default]

@@ -34,6 +34,7 @@ mod part_text;
 pub(crate) mod peer;
 mod plain_read;
 pub(crate) mod plain_write;
+pub(crate) mod query;
 pub(crate) mod reply;
 pub(crate) mod request;
 pub(crate) mod reserved_channels;
@@ -75,8 +76,9 @@ pub(crate) use plain_write::{Change, KeyRead, PlainWrite, WriteExpiry, patch_of}
 pub(crate) use reply::FoundMembers;
 pub(crate) use reply::check_redis_read;
 pub use reply::{
-    Ack, Acks, Conflict, ExchangeStatus, FallbackAck, Found, GossipStatus, HintStatus, LinkStatus, Listed, MemberStatus,
-    MemberView, Members, Missing, Receipt, RequestCounts, RingTable, Status, SyncMode, Typed, TypedError, Value, ViewState,
+    Ack, Acks, Conflict, ExchangeStatus, FallbackAck, Found, GossipStatus, HintStatus, IndexStatus, LinkStatus, Listed,
+    MemberStatus, MemberView, Members, Missing, Receipt, RequestCounts, RingTable, Status, SyncMode, Typed, TypedError, Value,
+    ViewState,
 };
 pub(crate) use reply::{Description, Reply};
 pub use request::{Attempt, Body, List, Quorum, Retry};

@@ -1,6 +1,7 @@
 //! Responses from a peer to a client.
 
 use super::Quorum;
+use super::query::Queried;
 use super::request::Attempt;
 use super::why::Explained;
 use super::{Failure, FailureKind};
@@ -31,6 +32,8 @@ pub enum Reply {
     },
     /// A page of keys.
     Listed(Listed),
+    /// A round of a query.
+    Queried(Box<Queried>),
     /// The diagnostics of a key.
     Explained(Box<Explained>),
     /// The members and partition owners.
@@ -409,6 +412,26 @@ pub struct MemberStatus {
     pub scrubbed_bytes: u64,
     /// Corrupt ranges found by scrubbing since startup.
     pub scrub_damage: u64,
+    /// Memory used by the indexes of fields, in bytes.
+    pub index_bytes: u64,
+    /// The largest of them, in descending order.
+    pub indexes: Vec<IndexStatus>,
+}
+
+/// One of a peer's indexes of fields.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct IndexStatus {
+    /// The prefix of its keys.
+    pub prefix: Bytes,
+    /// The dotted path of its field.
+    pub path: String,
+    /// The number of keys that it has read.
+    pub keys: u64,
+    /// Its memory, in bytes.
+    pub bytes: u64,
+    /// False while it is being built.
+    pub is_ready: bool,
 }
 
 /// The hints a peer holds for one target.

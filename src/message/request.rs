@@ -1,6 +1,7 @@
 //! The requests other than transactions.
 
 use super::folders::Direction;
+use super::query::Query;
 use super::why::Why;
 use super::{PlainRead, PlainWrite};
 use crate::ring::{Change, MemberId};
@@ -25,6 +26,8 @@ pub enum Request {
         /// The order of the keys, in which they follow the list's `after`.
         direction: Direction,
     },
+    /// Lists the keys that may meet a filter.
+    Query(Box<Query>),
     /// Explains the result of reading a key.
     Why(Why),
     /// Returns the members and the owners of every partition.
@@ -53,8 +56,20 @@ impl Request {
             Request::Read(read) => read.deadline_ms,
             Request::Write(write) => write.deadline_ms,
             Request::Scan { list, .. } => list.deadline_ms,
+            Request::Query(query) => query.deadline_ms,
             Request::Why(why) => why.deadline_ms,
             Request::Ring | Request::Status | Request::Describe | Request::Form(_) => 0,
+        }
+    }
+
+    /// The memory that a scan or a query takes while it runs (bytes).
+    #[cfg(feature = "server")]
+    #[inline]
+    pub(crate) fn listing_bytes(&self) -> Option<usize> {
+        match self {
+            Request::Scan { list, .. } => Some(crate::limits::scan_working_bytes(list.limit as usize)),
+            Request::Query(query) => Some(query.search.working_bytes()),
+            _ => None,
         }
     }
 

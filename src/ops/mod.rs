@@ -51,6 +51,7 @@ pub use follower::{FeedBackend, FollowedPage, Follower};
 #[cfg(feature = "server")]
 pub use partition_copy::{CopiedPage, PartitionCopy};
 pub use prefix_delete::{DeletedPage, PrefixDelete};
+pub(crate) use range::Effort;
 pub use range::{Match, Range};
 pub(crate) use read::{Consistency, check_no_object, explain};
 pub use read::{Lookup, Read};

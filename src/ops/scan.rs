@@ -48,7 +48,7 @@ impl Scan {
         Scan { after, end, direction, ..self }
     }
 
-    fn is_before_end(&self, key: &[u8]) -> bool {
+    pub(super) fn is_before_end(&self, key: &[u8]) -> bool {
         self.end.is_empty() || self.direction.is_ahead(&self.end, key)
     }
 
@@ -71,10 +71,9 @@ impl Scan {
         let list = List { prefix, after, limit, r, deadline_ms };
 
         match backend.call(Request::Scan { list, delimiter, direction }).await {
-            Reply::Listed(listed) if listed.more && !direction.is_ahead(&listed.resume_after, &self.after) => Err(Failure::new(
-                FailureKind::BadRequest,
-                "the scan cursor did not advance; check that both sides run the same version",
-            )),
+            Reply::Listed(listed) if listed.more && !direction.is_ahead(&listed.resume_after, &self.after) => {
+                Err(Scan::stuck_cursor())
+            }
             Reply::Listed(Listed { mut keys, more, resume_after }) => {
                 keys.truncate(keys.partition_point(|key| self.is_before_end(key)));
                 let next = (more && self.is_before_end(&resume_after)).then(|| Scan { after: resume_after, ..self.clone() });
@@ -82,6 +81,11 @@ impl Scan {
             }
             other => Err(unexpected(other)),
         }
+    }
+
+    /// The failure of a page that ends where it began.
+    pub(super) fn stuck_cursor() -> Failure {
+        Failure::new(FailureKind::BadRequest, "the scan cursor did not advance; check that both sides run the same version")
     }
 
     fn next_database(&self) -> Option<Scan> {

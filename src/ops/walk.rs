@@ -38,7 +38,7 @@ impl Walk {
     pub async fn entries(&mut self, backend: &impl Backend, range: &Range) -> Result<Option<Vec<Match>>, Failure> {
         let fetch = |scan| async move {
             let page = Range { scan, ..range.clone() }.page(backend).await?;
-            Ok(((page.matches, page.diagnosis), page.next))
+            Ok(((page.matches, page.effort.diagnosis), page.next))
         };
         let Some((matches, diagnosis)) = self.step(backend, fetch).await? else { return Ok(None) };
         self.diagnosis.merge(diagnosis);
@@ -49,7 +49,7 @@ impl Walk {
     pub async fn count(&mut self, backend: &impl Backend, range: &Range) -> Result<u64, Failure> {
         let fetch = |scan| async move {
             let part = Range { scan, ..range.clone() }.count(backend).await?;
-            Ok(((part.count, part.diagnosis), part.next))
+            Ok(((part.count, part.effort.diagnosis), part.next))
         };
         let mut sum = 0;
         while let Some((count, diagnosis)) = self.step(backend, fetch).await? {

@@ -17,6 +17,7 @@ use crate::membership::AdminRequest;
 use crate::message::channel::ChannelCall;
 use crate::message::folders::{Direction, FolderAsk};
 use crate::message::lock::{LockNeed, LockedCall};
+use crate::message::query::QueryMessage;
 use crate::message::{Failure, Lsn, OperationId, Request};
 use crate::ring::{MemberId, PartitionId};
 use crate::storage::{LookupHint, ReadFailure};
@@ -160,6 +161,10 @@ impl Peer {
                 }
             }
             PeerMessage::Folders(request) => self.replica.on_scan_request(cx, from, &request),
+            PeerMessage::Query(message) => match *message {
+                QueryMessage::Ask(ask) => self.replica.on_query(cx, from, ask),
+                QueryMessage::Answer(id, answer) => self.requests.on_query_answer(cx, &mut self.replica, from, id, answer),
+            },
             PeerMessage::Retired(retirements) => self.on_retirements(now, from, &retirements),
             PeerMessage::Channels(message) => self.channels.on_message(cx, from, message),
             PeerMessage::Feed(message) => {
@@ -265,6 +270,7 @@ impl Peer {
                 self.transactions.resume_read(cx, &mut self.replica, &key, proposer, id, Ok(()))
             }
             Task::MeasureObjects(key) => self.replica.measure_objects(cx, partition, key),
+            Task::Index(key, name) => self.replica.index_cold_key(cx, partition, key, name),
             Task::Expire(key, cutoff) => self.replica.expire(cx, partition, key, cutoff),
             Task::ApplyPulled(pull, item) => self.repair.anti_entropy.apply_pulled(cx, &mut self.replica, partition, pull, item),
             Task::Serve(key, response, slot) => {
@@ -326,6 +332,7 @@ impl Peer {
                 Err(Refusal::Unreadable(reason.to_string())),
             ),
             Task::DeliverHint(_, id) => self.repair.hints.on_hint_unreadable(now, id, reason),
+            Task::Index(key, name) => self.replica.store_mut().index_unreadable_key(&name, cx.cluster.partition_of(&key), key),
             // The expired version stays hidden, and a later sweep retries.
             Task::Expire(..) | Task::MeasureObjects(_) => {}
             Task::ApplyPulled(pull, _) => self.repair.anti_entropy.reject_pulled(pull, reason.to_string()),
@@ -362,6 +369,7 @@ impl Peer {
         for (from, request) in self.replica.take_deferred_scans() {
             self.replica.on_scan_request(&mut self.env.cx(now, outbox), from, &request);
         }
+        self.replica.resume_queries(&mut self.env.cx(now, outbox));
         for (from, generation, message) in self.repair.anti_entropy.take_deferred() {
             self.handle_message(now, from, generation, PeerMessage::Exchange(Box::new(message)), outbox);
         }

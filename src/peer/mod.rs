@@ -374,6 +374,7 @@ impl Peer {
             store.next_unload(),
             store.next_rehash(),
             self.replica.next_step(),
+            self.replica.next_index_step(self.env.now),
             self.replica.next_reclaim(self.env.now),
             self.env.cluster.gossip().next_wake(),
             self.env.cluster.heartbeats.next_wake(),
@@ -550,6 +551,7 @@ impl Peer {
         self.wake_heartbeats(now, outbox);
 
         let cx = &mut self.env.cx(now, outbox);
+        self.replica.advance_indexes(cx);
         while let Some(id) = self.requests.pop_due_check(now) {
             self.requests.check(cx, &mut self.replica, id);
         }

@@ -117,7 +117,7 @@ fn check_request(request: &Request) -> Result<(), Failure> {
         Request::Read(PlainRead { key, .. }) if is_reserved_name(key) => check_reserved_read(key),
         Request::Read(_) => Ok(()),
         Request::Why(Why { key, .. }) => check_unreserved(key, None),
-        Request::Scan { .. } | Request::Ring | Request::Status | Request::Describe | Request::Form(_) => Ok(()),
+        Request::Scan { .. } | Request::Query(_) | Request::Ring | Request::Status | Request::Describe | Request::Form(_) => Ok(()),
     }
 }
 

@@ -4,6 +4,7 @@ use super::cluster::health::Criterion;
 use super::repair::completeness::incomplete;
 use super::{NodeIdentity, Now, Peer};
 use crate::anti_entropy::PartnerStatus;
+use crate::limits::INDEXES_PER_PREFIX_MAX;
 use crate::membership::{Agent, Impairments, MemberReport, RingReport, RoundTrips, Slowness, Snapshot};
 use crate::message::heartbeat::Stage;
 use crate::message::{Description, ExchangeStatus, LinkStatus, MemberStatus, RingTable, Status};
@@ -98,6 +99,8 @@ impl Peer {
             scrub_rounds: scrubbed.rounds,
             scrubbed_bytes: scrubbed.bytes,
             scrub_damage: scrubbed.damaged,
+            index_bytes: store.field_indexes().bytes() as u64,
+            indexes: store.field_indexes().largest(),
         };
 
         let others = self.env.cluster.members().iter().filter(|known| known.member != self.env.cluster.me());
@@ -147,6 +150,16 @@ impl Peer {
             (self.eviction.is_crowded_out(), cache),
         ];
         disk.into_iter().chain(others.into_iter().filter_map(|(is_active, text)| is_active.then_some(text))).map(str::to_string)
+    }
+
+    /// The warning for an index that has found no room. Every token may see it, so only the log names the index.
+    pub(crate) fn index_warning(&self, now: Now) -> Option<String> {
+        self.replica.store().field_indexes().has_refusal(now.monotonic_ms).then(|| {
+            format!(
+                "it has refused an index of a field, so some queries read every value. Start it with a larger --memory, or query \
+                 at most {INDEXES_PER_PREFIX_MAX} paths of a prefix"
+            )
+        })
     }
 
     /// The impairments of this peer's replicas. The driver adds those of its frontends.

@@ -351,7 +351,7 @@ impl TestCluster {
 
 /// True for the messages that tests can drop, record and hold back.
 fn is_filtered(message: &PeerMessage) -> bool {
-    use PeerMessage::{Channels, Consensus, Control, Feed, Folders, Heartbeat, Lock, PartialFetch, Retired, Values};
+    use PeerMessage::{Channels, Consensus, Control, Feed, Folders, Heartbeat, Lock, PartialFetch, Query, Retired, Values};
     !matches!(
         message,
         PartialFetch(_)
@@ -359,6 +359,7 @@ fn is_filtered(message: &PeerMessage) -> bool {
             | Lock(_)
             | Values(_)
             | Channels(_)
+            | Query(_)
             | Retired(_)
             | Feed(_)
             | Folders(_)

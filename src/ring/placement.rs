@@ -165,6 +165,12 @@ impl Placement {
         partition::partition_of(key, self.partitions)
     }
 
+    /// The partitions that may have keys with a prefix: one if that includes a whole hash tag, and otherwise all.
+    pub(crate) fn partitions_with(&self, prefix: &[u8]) -> std::ops::Range<u16> {
+        let PartitionId(own) = self.partition(prefix);
+        if super::routing_key(prefix) == super::database::key_name(prefix) { 0..self.partitions() } else { own..own + 1 }
+    }
+
     /// A partition's owners in ring order: [`replicas`](Placement::replicas) distinct members, spread across zones as evenly as
     /// possible.
     ///

@@ -11,7 +11,7 @@ use super::monitor::Monitor;
 use super::objects::Objects;
 use super::port::{Admitted, Batch, Port, Query, Work};
 use super::workers::Worker;
-use crate::limits::{self, LARGE_READ_COST_MIN, REPLY_BYTES_PER_COST, scan_working_bytes};
+use crate::limits::{self, LARGE_READ_COST_MIN, REPLY_BYTES_PER_COST};
 use crate::message::Request;
 use crate::ops::redis::SerialUsage;
 use crate::peer::{Call, Event, Origin};
@@ -260,10 +260,10 @@ fn admit(driver: &mut Driver, port: u8, Admitted { id, frontend, work }: Admitte
 /// Takes the memory of a read or a scan, until its caller has the response. The error is the work that must wait for its turn.
 #[inline]
 fn reserve(driver: &mut Driver, port: Recipient, id: u64, call: Box<Call>) -> Result<Box<Call>, Work> {
-    let is_scan = matches!(*call, Call::Request(Request::Scan { .. }));
-    let bytes = match &*call {
-        Call::Request(Request::Scan { list, .. }) => scan_working_bytes(list.limit as usize),
-        _ => match read_cost(driver, &call) {
+    let listing_bytes = call.request().and_then(Request::listing_bytes);
+    let bytes = match listing_bytes {
+        Some(bytes) => bytes,
+        None => match read_cost(driver, &call) {
             None => return Ok(call),
             // The gate of a Redis connection then decides, since its replies may wait there for long.
             Some(cost) if cost as usize >= LARGE_READ_COST_MIN || driver.ledger.is_crowded(Class::Redis) => {
@@ -276,7 +276,7 @@ fn reserve(driver: &mut Driver, port: Recipient, id: u64, call: Box<Call>) -> Re
     let cost = (bytes / REPLY_BYTES_PER_COST) as u32;
     match driver.ledger.try_take(Class::Reads, bytes) {
         Some(charge) => driver.frontends.completions.push_charge(port, id, charge),
-        None if is_scan => return Err(Work::Listing(call, cost)),
+        None if listing_bytes.is_some() => return Err(Work::Listing(call, cost)),
         None => return Err(Work::LargeRead(call, cost)),
     }
     Ok(call)

@@ -390,8 +390,8 @@ impl LocalClient {
     }
 
     #[inline]
-    fn submit_as(&self, request: Request, into_work: impl FnOnce(Request) -> Work) -> PendingReply<'_> {
-        if let Err(failure) = self.principal().authorize(Action::of_plain_request(&request)) {
+    fn submit_as(&self, mut request: Request, into_work: impl FnOnce(Request) -> Work) -> PendingReply<'_> {
+        if let Err(failure) = self.principal().authorize_request(&mut request) {
             return Reply::Failed(failure).into();
         }
         let is_write = matches!(request, Request::Write(_) | Request::Form(_));

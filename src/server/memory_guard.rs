@@ -41,7 +41,7 @@ pub(super) struct Sample {
     pub pinned: usize,
     /// The part of that which the accounts explain.
     pub accounted: usize,
-    /// The parts of that which the keys of the store and of the serial databases take.
+    /// The parts of that which the keys of the store, with the indexes of their fields, and those of the serial databases take.
     pub index: usize,
     pub serial_keys: usize,
     /// The buffers of connections, including reservations that are not resident yet.

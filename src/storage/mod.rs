@@ -10,7 +10,7 @@
 //! | `log` | Records, segments, the WAL writer and its flush policy |
 //! | `meta` | Identity, member records, completeness, fences |
 //! | `codec` | Public codecs for the on-disk structures |
-//! | `index` | Partitions, hints, expiries, live bytes and pull watches |
+//! | `index` | Partitions, hints, expiries, live bytes, pull watches, change logs and the indexes of fields |
 //! | `cache` | The caches of records and collections, and the memory budget |
 //! | `checkpoint` | Checkpoint files and their schedule |
 //! | `maintenance` | Compaction, scrubbing, repair, disk space, defragmentation, unloading |
@@ -44,6 +44,7 @@ pub use cache::budget::Memory;
 pub use check::{CheckError, CheckReport, Finding, StoppedStore, StoppedStoreError, StoredKey, check, repair};
 pub(crate) use index::changes;
 pub(crate) use index::contexts::shared_prefix_len;
+pub(crate) use index::fields::IndexName;
 pub(crate) use index::walk::KeyWalk;
 pub use index::watches::LateArrivals;
 pub use io::disk::{Call, Disk, DiskError, Mode, Reason};

@@ -44,7 +44,7 @@ pub use document::{
 };
 pub(crate) use document::{
     Contents, ExpiryOf, KeyType, Outline, array, copies, hidden_above, is_leaf_text, json_text, render_winner, render_with,
-    set_members, write_string,
+    set_members, terms, write_string,
 };
 pub use dot::{Actor, Dot, Dots, Generation};
 pub use dot_set::{DotSet, Interval};

@@ -50,6 +50,7 @@ pub(crate) use extension::forwarding::{decode_forwarding, encode_forwarding};
 pub use extension::fragment::{Reassembly, encode_fragment};
 pub use extension::lock::{decode_lock, encode_lock};
 pub use extension::partial_fetch::{decode_partial_fetch, encode_partial_fetch};
+pub use extension::query::{decode_query_message, encode_query_message};
 pub use extension::retired::{decode_retired, encode_retired};
 pub(crate) use extension::rounds::{decode_rounds, encode_rounds};
 pub use extension::stream::{

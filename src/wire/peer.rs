@@ -53,6 +53,7 @@ pub fn encode_message(message: &PeerMessage, out: &mut BytesMut) -> Result<(), W
         PeerMessage::Folders(scan) => super::encode_folders(scan, out),
         PeerMessage::Retired(retirements) => super::encode_retired(retirements, out),
         PeerMessage::Channels(envelope) => super::encode_channels(envelope, out),
+        PeerMessage::Query(message) => super::encode_query_message(message, out),
         PeerMessage::Feed(message) => super::extension::changes::encode_feed(message, out),
         _ => {
             let (kind, operation) = kind_and_id(message).expect("the extensions are listed above");

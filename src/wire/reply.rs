@@ -3,11 +3,12 @@
 use super::body_reader::BodyReader;
 use super::body_writer::{BodyWriter, DOT_BYTES};
 use super::contents::Contents;
+use super::extension::query::{decode_queried, encode_queried};
 use super::frame::write_frame;
 use super::membership::ChangeBody;
 use super::request::{FORMAT_BYTES, FORMAT_COUNTER, FORMAT_JSON, FORMAT_SET, FORMAT_TYPED, typed};
 use super::status::StatusBody;
-use super::{Frame, Kind, WireError, positional};
+use super::{ExtensionKind, Frame, Kind, WireError, positional};
 use crate::message::bare_failure::BareFailure;
 use crate::message::{
     Ack, Conflict, Description, Failure, FailureKind, FallbackAck, Found, Members, Missing, Receipt, Reply, Value,
@@ -29,6 +30,9 @@ const ACK_BYTES: usize = 26;
 /// `Failed` instead.
 #[inline(always)]
 pub fn encode_reply(id: u64, reply: &Reply, out: &mut BytesMut) -> Result<(), WireError> {
+    if let Reply::Queried(queried) = reply {
+        return encode_queried(id, queried, out);
+    }
     write_frame(out, reply_kind(reply), id, body_bytes(reply), |out| write_body(reply, out), reply_payload(reply))
 }
 
@@ -38,6 +42,9 @@ pub fn encode_reply(id: u64, reply: &Reply, out: &mut BytesMut) -> Result<(), Wi
 /// `UnknownKind` and `Malformed`.
 #[inline]
 pub fn decode_reply(frame: &Frame) -> Result<Reply, WireError> {
+    if frame.kind() == ExtensionKind::Queried as u8 {
+        return Ok(Reply::Queried(Box::new(decode_queried(frame)?)));
+    }
     read_reply(&Contents::from_frame(frame, EXPECTED)?)
 }
 
@@ -54,7 +61,7 @@ pub(super) fn reply_kind(reply: &Reply) -> Kind {
         Reply::Status(_) => Kind::Status,
         Reply::Description(_) => Kind::Description,
         Reply::Formed => Kind::Formed,
-        Reply::Failed(_) | Reply::Members(_) | Reply::Diverged { .. } => Kind::Failed,
+        Reply::Failed(_) | Reply::Members(_) | Reply::Diverged { .. } | Reply::Queried(_) => Kind::Failed,
         Reply::Explained(_) => Kind::Explained,
     }
 }
@@ -98,7 +105,7 @@ pub(super) fn write_body(reply: &Reply, out: &mut BytesMut) {
         Reply::Failed(failure) => positional::write(out, &BareFailure::from(failure)),
         Reply::Explained(explained) => positional::write(out, explained),
         // No client frame can query members, but a faulty member may answer a forwarded request like this.
-        Reply::Members(_) | Reply::Diverged { .. } => {
+        Reply::Members(_) | Reply::Diverged { .. } | Reply::Queried(_) => {
             let failure = Failure::new(FailureKind::Unknown, "an owner of the key has sent a reply of the wrong kind");
             positional::write(out, &BareFailure::from(&failure));
         }

@@ -4,9 +4,10 @@ use super::body_reader::BodyReader;
 use super::body_writer::BodyWriter;
 use super::contents::Contents;
 use super::extension::folders::encode_reverse_list;
+use super::extension::query::{decode_query, encode_query};
 use super::frame::write_frame;
 use super::membership::ChangeBody;
-use super::{Frame, Kind, WireError, positional};
+use super::{ExtensionKind, Frame, Kind, WireError, positional};
 use crate::message::folders::Direction;
 use crate::message::{
     Body, Change, Expire, Form, Get, List, PatchBody, PlainRead, PlainWrite, Put, Remove, Request, Typed, Update, patch_of,
@@ -24,10 +25,18 @@ const SMALL_FIELDS_BYTES: usize = 96;
 /// `FrameTooLarge` if it exceeds `limits::FRAME_BYTES_MAX`; the buffer's contents are unchanged.
 #[inline]
 pub fn encode_request(id: u64, request: &Request, out: &mut BytesMut) -> Result<(), WireError> {
-    if let Request::Scan { list, direction: Direction::Reverse, .. } = request {
-        return encode_reverse_list(id, list, out);
+    match request {
+        Request::Scan { list, direction: Direction::Reverse, .. } => encode_reverse_list(id, list, out),
+        Request::Query(query) => encode_query(id, query, out),
+        _ => write_frame(
+            out,
+            request_kind(request),
+            id,
+            body_bytes(request),
+            |out| write_body(request, out),
+            &request_payload(request),
+        ),
     }
-    write_frame(out, request_kind(request), id, body_bytes(request), |out| write_body(request, out), &request_payload(request))
 }
 
 /// Decodes a request. Keys, contexts and values are slices of the frame.
@@ -36,10 +45,14 @@ pub fn encode_request(id: u64, request: &Request, out: &mut BytesMut) -> Result<
 /// `UnknownKind` or `Malformed`. The caller should respond with `WireError::failure`, using the frame's ID.
 #[inline]
 pub fn decode_request(frame: &Frame) -> Result<Request, WireError> {
+    if frame.kind() == ExtensionKind::Query as u8 {
+        return Ok(Request::Query(Box::new(decode_query(frame)?)));
+    }
     read_request(&Contents::from_frame(frame, EXPECTED)?)
 }
 
 pub(super) const EXPECTED: &str = "request";
+const OWN_FRAME: &str = "a query has a frame of its own, and is never forwarded";
 
 #[inline]
 pub(super) fn request_kind(request: &Request) -> Kind {
@@ -59,6 +72,7 @@ pub(super) fn request_kind(request: &Request) -> Kind {
         Request::Describe => Kind::Describe,
         Request::Form(_) => Kind::Form,
         Request::Why(_) => Kind::Why,
+        Request::Query(_) => unreachable!("{OWN_FRAME}"),
     }
 }
 
@@ -103,6 +117,7 @@ pub(super) fn write_body(request: &Request, out: &mut BytesMut) {
         Request::Scan { list, .. } => positional::write(out, list),
         Request::Ring | Request::Status | Request::Describe => BodyWriter::write(out, |out| out.array(0)),
         Request::Why(why) => positional::write(out, why),
+        Request::Query(_) => unreachable!("{OWN_FRAME}"),
         Request::Form(form) => positional::write(out, &FormBody { change: ChangeBody(form.change.clone()) }),
     }
 }

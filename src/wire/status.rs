@@ -2,7 +2,9 @@
 
 use super::body_reader::sync_from_wire;
 use super::body_writer::sync_to_wire;
-use crate::message::{ExchangeStatus, GossipStatus, HintStatus, LinkStatus, MemberStatus, RequestCounts, Status, SyncMode};
+use crate::message::{
+    ExchangeStatus, GossipStatus, HintStatus, IndexStatus, LinkStatus, MemberStatus, RequestCounts, Status, SyncMode,
+};
 use crate::ring::{ClusterId, MemberId};
 use crate::vclock::Generation;
 use serde::{Deserialize, Serialize};
@@ -45,6 +47,9 @@ pub(super) struct StatusBody {
     memory_bytes_max: u64,
     memory_held_bytes: u64,
     memory_cache_bytes: u64,
+    /// The memory of all indexes of fields, and the largest.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    indexes: Option<(u64, Vec<IndexStatus>)>,
 }
 
 #[derive(Clone, Copy, Serialize, Deserialize)]
@@ -108,12 +113,14 @@ impl From<Status> for StatusBody {
             memory_bytes_max: member.memory_bytes_max,
             memory_held_bytes: member.memory_held_bytes,
             memory_cache_bytes: member.memory_cache_bytes,
+            indexes: (member.index_bytes > 0).then_some((member.index_bytes, member.indexes)),
         }
     }
 }
 
 impl From<StatusBody> for Status {
     fn from(body: StatusBody) -> Status {
+        let (index_bytes, indexes) = body.indexes.unwrap_or_default();
         Status {
             links: body.links,
             exchanges: body.exchanges,
@@ -151,6 +158,8 @@ impl From<StatusBody> for Status {
                 scrub_rounds: body.scrub_rounds,
                 scrubbed_bytes: body.scrubbed_bytes,
                 scrub_damage: body.scrub_damage,
+                index_bytes,
+                indexes,
             },
             gossip: body.gossip,
         }

@@ -157,6 +157,8 @@ async fn heavy_loads(cluster: &Cluster, s3: &S3) -> Vec<Load> {
         Load::http("GET /keys?prefix=a:e&values", &Value::Null),
         Load::http("GET /keys?prefix=%7Bshop%7D&values&limit=1000", &Value::Null),
         Load::http("GET /keys?prefix=scan:&where=n=1", &Value::Null),
+        Load::http("GET /keys?prefix=long:&where=n+missing&count", &Value::Null),
+        Load::http("GET /keys?prefix=long:&where=n+missing&order=m&limit=1000", &Value::Null),
         Load::http("POST /batch/get", &json!({"keys": photos})),
         Load::http("POST /batch/get?lww", &json!({"keys": scans})),
         Load::http("POST /changes", &http_feed),

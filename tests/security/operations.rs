@@ -213,7 +213,7 @@ const S3: &[(Need, &str, &str)] = &[
 const NOT_OPERATIONS: &str = "auth, Hello, Refused, Authenticate, Authenticated, AccessReply, AdminReply, TransactionReply, \
     StreamReply, StreamData, StreamRequest End, Control, Consensus, HttpAddress, TokenSync, PartialFetch, Lock, Heartbeat, \
     Fragment, Batch, Values, Channels, Forwarding, Rounds, Writes, WriteRefusal, Retired, Folders, BrowseReply, Slow, \
-    ChangesReply, Feed";
+    ChangesReply, Feed, Queried, QueryRound";
 
 pub fn all() -> Vec<Operation> {
     let mut all = native();
@@ -287,6 +287,12 @@ fn native() -> Vec<Operation> {
     let list =
         |prefix: &'static str| List { prefix: prefix.into(), after: Bytes::new(), limit: 9, r: Quorum::Default, deadline_ms: 0 };
     let reverse = |need, list: List| operation(need, "ReverseList".into(), frame(|out| wire::encode_reverse_list(1, &list, out)));
+    let query = |need, prefix: &str| {
+        let none = [0; 0];
+        let search = (prefix, none, (), "Keys", ("", ""), "Forward", 9, 9, 0);
+        let query = rmp_serde::from_slice(&rmp_serde::to_vec(&(search, 0, 0, true, false, false)).unwrap()).unwrap();
+        operation(need, "Query".into(), frame(|out| wire::encode_request(1, &Request::Query(query), out)))
+    };
     let changes = |need, subject| {
         let request = ChangesRequest { limit: 1, wait_ms: 0, ..Follower::new(subject).request };
         operation(need, "ChangesRequest".into(), frame(|out| encode_changes_request(1, &request, out)))
@@ -319,6 +325,8 @@ fn native() -> Vec<Operation> {
         plain(Need::ReadAll, Request::from(list(""))),
         reverse(Need::Read, list("a:")),
         reverse(Need::ReadAll, list("")),
+        query(Need::Read, "a:"),
+        query(Need::ReadAll, ""),
         changes(Need::Read, Subject::Key("a:k".into())),
         changes(Need::Read, Subject::Prefix("a:".into())),
         changes(Need::ReadAll, Subject::Prefix("a".into())),

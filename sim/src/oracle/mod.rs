@@ -20,6 +20,7 @@
 //! | ring | one ring configuration per epoch; peers are at most one phase apart; new owners hold the data before reads switch and before replicas are dropped; changes end, removed peers stop and former owners hold nothing; without faults no request fails | at every epoch (`epochs`) and after healing (`world::ring`) |
 //! | upgrade | a peer below the oldest protocol acknowledges no write and serves no transaction; the level is raised only once every member has linked, and at the latest after healing | for every effect, at every epoch and after healing (`world::old_level`) |
 //! | redis | atomic Redis commands, blocks and reads under WATCH are linearizable; pipelines keep their order on a key, and their writes on a hash tag; INCR never repeats; reads show every acknowledged addition; no acknowledged INCRBY, SADD, HSET, compare-and-swap or patch of an array element is lost; scans list their keys; a key with one client has exactly the members and expiries that were acknowledged; an abandoned write that had not begun has no effect | for every reply and after healing (`redis`, `world::redis::timeouts`) |
+//! | query | a key that matches throughout a query is returned once and in its place, one that never matches is not, and a count lies between those bounds | for every query while no disk is lost (`queries`) |
 //! | channels | a subscriber gets only its topic's messages, at most once and in each publisher's order, and none of a block that had no effect; without faults, and after healing, it gets all of them; without faults none is disconnected; after healing every member counts exactly the remaining subscribers | two seconds after a message, and after healing (`channels`, `world::redis::channels`) |
 //! | transaction | transactions are linearizable and their fencing tokens rise; none fails in a healthy cluster, and they resume after healing; every register recovers and settles | after healing (`transactions`, `world::transactions`, `world::consensus`) |
 //! | expiry | all copies of a value share one expiry time; it is never returned after that, and is purged everywhere a minute later but not earlier | in every message and response, and at the end (`expiry`); the lost-write and sibling oracles check the effect on other values |
@@ -43,6 +44,7 @@ pub mod objects;
 pub mod owners;
 pub mod placement;
 pub mod promises;
+pub(crate) mod queries;
 pub mod reads;
 pub mod receipts;
 pub mod redis;

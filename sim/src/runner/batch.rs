@@ -258,6 +258,7 @@ impl Summary {
         row("other operations", format!("{} swaps and patches, {} scans", stats.swaps_and_patches, stats.scans));
         row("native values", format!("{} increments of integers, {} renewals", stats.integer_increments, stats.renewals));
         row("ranges", format!("{} filtered scans, {} deletes of a prefix", stats.filtered_scans, stats.prefix_deletes));
+        row("queries", stats.queries.to_string());
         row("backups", format!("{} copies of a partition", stats.closed_copies));
         row("change feed", format!("{} pages, {} events, {} resets", stats.feed_pages, stats.feed_events, stats.feed_resets));
         row("slow peers", format!("{} have stepped back", stats.step_backs));
@@ -325,6 +326,7 @@ impl Stats {
         self.integer_increments += other.integer_increments;
         self.renewals += other.renewals;
         self.filtered_scans += other.filtered_scans;
+        self.queries += other.queries;
         self.prefix_deletes += other.prefix_deletes;
         self.closed_copies += other.closed_copies;
         self.feed_pages += other.feed_pages;

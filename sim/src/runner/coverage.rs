@@ -70,6 +70,7 @@ pub fn gaps(summary: &Summary) -> Vec<String> {
         ("increment of a plain integer", stats.integer_increments),
         ("renewal of a session", stats.renewals),
         ("scan with a filter", stats.filtered_scans),
+        ("query", stats.queries),
         ("delete of a prefix", stats.prefix_deletes),
         ("copy of a partition", stats.closed_copies),
         ("event of the change feed", stats.feed_events),

@@ -29,6 +29,7 @@ mod objects;
 mod ordering;
 mod peeks;
 mod prior_reads;
+mod queries;
 mod ranges;
 mod redis;
 mod replica_repair;

@@ -34,7 +34,7 @@ fn keys_of(world: &mut World, peer: usize, range: Range) -> Option<Result<Vec<St
     Some(entries.map(|entries| entries.into_iter().map(|(key, _)| key).collect()).map_err(|failure| failure.kind))
 }
 
-fn expect_keys(world: &mut World, peer: usize, range: Range, expected: &[String]) {
+pub(super) fn expect_keys(world: &mut World, peer: usize, range: Range, expected: &[String]) {
     let keys = keys_of(world, peer, range.clone());
     expect(world, "scan", keys == Some(Ok(expected.to_vec())), &format!("{range:?} has returned {keys:?}, not {expected:?}"));
 }

@@ -17,7 +17,7 @@ use henge::unstable::wire::{
 
 /// True for the messages of plain requests, anti-entropy and gossip. Directed runs filter them, and traces follow them by key.
 pub(super) fn is_plain(message: &PeerMessage) -> bool {
-    use PeerMessage::{Channels, Consensus, Control, Feed, Folders, Heartbeat, Lock, PartialFetch, Retired, Values};
+    use PeerMessage::{Channels, Consensus, Control, Feed, Folders, Heartbeat, Lock, PartialFetch, Query, Retired, Values};
     !matches!(
         message,
         Channels(_)
@@ -28,6 +28,7 @@ pub(super) fn is_plain(message: &PeerMessage) -> bool {
             | Heartbeat(_)
             | Lock(_)
             | PartialFetch(_)
+            | Query(_)
             | Retired(_)
             | Values(_)
     )

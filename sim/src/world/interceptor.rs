@@ -33,7 +33,7 @@ pub(crate) struct HeldMessage {
 }
 
 impl World {
-    /// Installs a filter for the messages of plain requests, anti-entropy and gossip.
+    /// Installs a filter for the messages of plain requests, queries, anti-entropy and gossip.
     pub(crate) fn intercept(&mut self, interceptor: impl Fn(usize, usize, &PeerMessage) -> Action + 'static) {
         self.interceptor = Some(Box::new(interceptor));
     }
@@ -58,7 +58,7 @@ impl World {
     /// Applies the filter and returns whether to send the message.
     pub(super) fn passes_interceptor(&mut self, from: usize, to: usize, payload: &PeerMessage, frame: &Bytes) -> bool {
         let action = match payload {
-            _ if frames::is_plain(payload)
+            _ if (frames::is_plain(payload) || matches!(payload, PeerMessage::Query(_)))
                 && let Some(interceptor) = &self.interceptor =>
             {
                 interceptor(from, to, payload)

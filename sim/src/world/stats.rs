@@ -113,6 +113,8 @@ pub struct Stats {
     pub renewals: u64,
     /// Completed scans with a filter.
     pub filtered_scans: u64,
+    /// Queries that were compared with the model.
+    pub queries: u64,
     /// Completed deletes of a prefix.
     pub prefix_deletes: u64,
     /// Copies of a partition that have closed.

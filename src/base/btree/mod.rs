@@ -90,7 +90,7 @@ impl<T> Sequence<T> {
     }
 
     /// The records of some items, for a scan that decodes none of them.
-    pub fn records(&self, indexes: Range<usize>) -> impl Iterator<Item = Reader<'_>> {
+    pub fn records(&self, indexes: Range<usize>) -> impl DoubleEndedIterator<Item = Reader<'_>> {
         Cursor::new(&self.tree, indexes)
     }
 

@@ -36,7 +36,9 @@ pub(super) fn render(reports: &[Report], ring: &Ring, wide: bool) -> String {
     let tls = security::summary(reports, now);
     // Each peer has all serial keys, unless it is still loading them.
     let serial = reports.iter().filter_map(|report| report.serial.as_ref()).max_by_key(|counts| counts.keys);
-    let summaries = [zones, tls, serial.and_then(SerialCounts::summary), objects, super::followers::summary(&lags_ms), change];
+    let indexes = super::indexes::summary(responding(&responses).map(|(_, status)| status));
+    let followers = super::followers::summary(&lags_ms);
+    let summaries = [zones, tls, serial.and_then(SerialCounts::summary), objects, indexes, followers, change];
     let details = summaries.iter().flatten().chain(health.findings().map(|finding| &finding.text));
     if wide {
         lines.extend(details.cloned());

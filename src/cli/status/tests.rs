@@ -48,6 +48,8 @@ fn cluster(prefix: &str, host: &str) -> Vec<Report> {
             scrub_rounds: 0,
             scrubbed_bytes: 1 << 30,
             scrub_damage: 0,
+            index_bytes: 0,
+            indexes: Vec::new(),
         };
         let links = (1..=5).filter(|other| *other != id).map(link).collect();
         Report::new(member.member, name, address, Ok(Status { member, links, exchanges: Vec::new(), gossip: Default::default() }))

@@ -97,7 +97,7 @@ impl Scan {
     }
 
     /// Lists only the documents whose field at a dotted path compares like this with a number, a string, a boolean or null. Up to
-    /// eight conditions must all hold. The client reads every value under the prefix in order to test it.
+    /// eight conditions must all hold. The first query on a prefix and path builds an index.
     pub fn filter(self, path: &str, comparison: Comparison, value: impl Serialize) -> Self {
         let json = serde_json::to_string(&value).map_err(|_| FilterError::NotAScalar);
         self.with_path(path, |filter, path| filter.add(path, comparison, &json?))
@@ -113,8 +113,8 @@ impl Scan {
         self.with_path(path, |filter, path| filter.add_presence(path, false))
     }
 
-    /// Orders the documents by the scalar at this path, and then by key. Those without one are left out. Each page reads every
-    /// value under the prefix, and fails if that outlasts the timeout. `after` and `before` then take only a cursor.
+    /// Orders the documents by the scalar at this path, and then by key. Those without one are left out. A page waits for up to ten
+    /// minutes while the index of a large prefix is being built. `after` and `before` then take only a cursor.
     pub fn order_by(self, path: &str) -> Self {
         self.with_path(path, |filter, path| {
             filter.order_by(path);
@@ -204,7 +204,7 @@ impl Scan {
                 let projection = if wants_value { self.range.projection.clone() } else { Projection::Nothing };
                 let range = Range { projection, ..self.range.clone() };
                 for entry in walk.entries(&self.db.client, &range).await?.into_iter().flatten() {
-                    self.page.push_back(Row { cursor: range.cursor_at(&entry), key: entry.key, found: Some(entry.found) });
+                    self.page.push_back(Row { cursor: range.cursor_at(&entry), key: entry.key, found: entry.found });
                 }
             } else {
                 let keys = walk.keys(&self.db.client).await?.into_iter().flatten();

@@ -1,8 +1,14 @@
 //! One page of a scan: R owners of every partition list their keys, and a quorum read resolves each key on which they differ.
 
 mod listing;
+mod owners;
+mod query;
 #[cfg(test)]
 mod tests;
+
+pub(crate) use owners::Fanout;
+pub use owners::{Owners, Standing};
+pub(crate) use query::{QueryResult, QueryRound};
 
 use super::Outcome;
 use crate::broken::{mutant, unless_mutant};
@@ -11,8 +17,8 @@ use crate::message::folders::{Direction, FolderAsk, ScanRange};
 use crate::message::{OperationId, ScanAsk, ScanPage};
 use crate::ring::MemberId;
 use bytes::Bytes;
-use listing::{Candidate, Listing, merge, share_of};
-use std::collections::{BTreeMap, BTreeSet};
+use listing::{Candidate, Listing, merge};
+use std::collections::BTreeMap;
 
 /// After this many further rounds a page ends short.
 const REFILLS_MAX: u8 = 8;
@@ -24,17 +30,7 @@ pub struct Scan {
     /// The time by which keys count as expired, in Unix milliseconds. It is that of the first response, unless it has been set.
     wall_ms: Option<u64>,
     limit: usize,
-    /// The partitions, each with its owners that were live at the beginning.
-    partitions: Vec<(u16, Vec<MemberId>)>,
-    /// Responses required per partition (R).
-    needed: usize,
-    me: MemberId,
-    /// Incomplete replicas. A key missing from their listing may still exist.
-    excluded: BTreeSet<(MemberId, u16)>,
-    /// Members that are queried only if a partition has too few others.
-    avoided: BTreeSet<MemberId>,
-    /// Members that are farther away than this peer, each with a rank that is higher for a farther one.
-    distances: BTreeMap<MemberId, u16>,
+    owners: Owners,
     listings: BTreeMap<MemberId, Listing>,
     refills: u8,
     /// The page's keys in order, once the listings are complete.
@@ -57,43 +53,43 @@ pub enum ScanStep {
     },
 }
 
-/// The order in which a partition's owners are chosen: lowest first, comparing the fields in order.
-#[derive(PartialEq, Eq, PartialOrd, Ord)]
-struct OwnerRank {
-    is_avoided: bool,
-    is_remote: bool,
-    distance: Option<u16>,
-    /// Among equally near members, those that are already being queried come first, to save messages.
-    is_unassigned: bool,
+impl Fanout for Scan {
+    fn owners(&mut self) -> &mut Owners {
+        &mut self.owners
+    }
+
+    fn restart(&mut self) {
+        let begin = |(member, partitions): (&MemberId, &Vec<u16>)| {
+            (*member, Listing::new(partitions.clone(), &self.range, self.owners.share_of(self.limit, partitions)))
+        };
+        self.listings = self.owners.chosen().iter().map(begin).collect();
+    }
+
+    fn waits_for(&self, member: MemberId) -> bool {
+        self.listings.get(&member).is_some_and(|listing| listing.wanted.is_some())
+    }
+
+    fn progress(&self) -> (usize, usize) {
+        (self.listings.values().filter(|listing| listing.wanted.is_none()).count(), self.listings.len())
+    }
 }
 
 impl Scan {
-    /// Creates a scan of these partitions, each with its live owners in preference order. If one has fewer than `needed` owners,
-    /// the error is that partition and its owner count.
-    pub fn new(
-        (prefix, after, limit): (Bytes, Bytes, usize),
-        partitions: impl IntoIterator<Item = (u16, Vec<MemberId>)>,
-        needed: usize,
-        me: MemberId,
-    ) -> Result<Scan, (u16, usize)> {
+    /// Creates a scan of the owners' partitions.
+    pub fn new((prefix, after, limit): (Bytes, Bytes, usize), owners: Owners) -> Scan {
         let mut scan = Scan {
             range: ScanRange { prefix, after, direction: Direction::Forward, delimiter: Bytes::new() },
             wall_ms: None,
             limit,
-            partitions: partitions.into_iter().collect(),
-            needed,
-            me,
-            excluded: BTreeSet::new(),
-            avoided: BTreeSet::new(),
-            distances: BTreeMap::new(),
+            owners,
             listings: BTreeMap::new(),
             refills: 0,
             candidates: Vec::new(),
             resume_after: None,
         };
 
-        scan.assign()?;
-        Ok(scan)
+        scan.restart();
+        scan
     }
 
     /// Lists only the first live key of each folder. Call this before the first [`Scan::send`].
@@ -105,40 +101,6 @@ impl Scan {
     /// Call this before the first [`Scan::send`].
     pub(crate) fn set_direction(&mut self, direction: Direction) {
         self.range.direction = direction;
-    }
-
-    /// Starts over with the best owners.
-    fn assign(&mut self) -> Result<(), (u16, usize)> {
-        let begin = |(member, partitions): (MemberId, Vec<u16>)| {
-            let wanted = share_of(self.limit, partitions.len(), self.partitions.len());
-            (member, Listing::new(partitions, &self.range, wanted))
-        };
-        self.listings = self.choose_owners()?.into_iter().map(begin).collect();
-        Ok(())
-    }
-
-    /// The partitions to request from each member.
-    fn choose_owners(&self) -> Result<BTreeMap<MemberId, Vec<u16>>, (u16, usize)> {
-        let mut assignments: BTreeMap<MemberId, Vec<u16>> = BTreeMap::new();
-        for (partition, owners) in &self.partitions {
-            let mut owners: Vec<MemberId> =
-                owners.iter().copied().filter(|owner| !self.excluded.contains(&(*owner, *partition))).collect();
-            if owners.len() < self.needed {
-                return Err((*partition, owners.len()));
-            }
-
-            owners.sort_by_key(|owner| OwnerRank {
-                is_avoided: self.avoided.contains(owner),
-                is_remote: *owner != self.me,
-                distance: self.distances.get(owner).copied(),
-                is_unassigned: !assignments.contains_key(owner),
-            });
-            for owner in owners.into_iter().take(self.needed) {
-                assignments.entry(owner).or_default().push(*partition);
-            }
-        }
-
-        Ok(assignments)
     }
 
     /// The requests that have not been answered.
@@ -156,24 +118,17 @@ impl Scan {
         })
     }
 
-    /// True if this member's page is outstanding.
-    pub fn waits_for(&self, member: MemberId) -> bool {
-        self.listings.get(&member).is_some_and(|listing| listing.wanted.is_some())
-    }
-
     /// Handles a member's page. Keys expired at `wall_ms` are omitted.
-    pub fn on_page(
-        &mut self,
-        from: MemberId,
-        page: ScanPage,
-        _partition_of: &dyn Fn(&[u8]) -> u16,
-        wall_ms: u64,
-    ) -> Outcome<ScanStep> {
+    pub fn on_page(&mut self, from: MemberId, page: ScanPage, wall_ms: u64) -> Outcome<ScanStep> {
         if !self.waits_for(from) {
             return Outcome::Pending;
         }
         if !page.complete {
-            return self.exclude(from, &page.incomplete);
+            if !self.owners.exclude(from, &page.incomplete) {
+                return Outcome::Pending;
+            }
+            self.restart();
+            return Outcome::Again;
         }
 
         let wall_ms = *self.wall_ms.get_or_insert(wall_ms);
@@ -182,7 +137,7 @@ impl Scan {
             return Outcome::Pending;
         }
 
-        let candidates = merge(self.listings.values(), &self.range, self.needed, wall_ms);
+        let candidates = merge(self.listings.values(), &self.range, self.owners.needed(), wall_ms);
         let bytes: usize = candidates.iter().map(|candidate| candidate.key.len()).sum();
         if self.refills < REFILLS_MAX && bytes < scan_page_bytes(self.limit) {
             self.refills += 1;
@@ -204,54 +159,6 @@ impl Scan {
         self.listings.values().any(|listing| listing.wanted.is_some())
     }
 
-    /// Reassigns the partitions in which a member has lost data. All members are queried again under a new id, because a page has a
-    /// single end position for all of its partitions.
-    fn exclude(&mut self, member: MemberId, incomplete: &[u16]) -> Outcome<ScanStep> {
-        let before = self.excluded.len();
-        let assignments = self.listings.get(&member).map_or(&[][..], |listing| &listing.partitions);
-        let lost = incomplete.iter().filter(|partition| assignments.binary_search(partition).is_ok());
-        self.excluded.extend(lost.map(|partition| (member, *partition)));
-
-        // With no replacement available, wait: the member may be complete by the next resend.
-        if self.excluded.len() == before || self.assign().is_err() {
-            self.excluded.retain(|(excluded, _)| *excluded != member);
-            return Outcome::Pending;
-        }
-
-        Outcome::Again
-    }
-
-    /// Reassigns the partitions of a member that went down. The caller then sends the scan again under a new id. Returns false if
-    /// too few owners are left.
-    pub(crate) fn fail_over(&mut self, is_live: impl Fn(MemberId) -> bool) -> bool {
-        for (_, owners) in &mut self.partitions {
-            owners.retain(|owner| is_live(*owner));
-        }
-
-        self.assign().is_ok()
-    }
-
-    /// Prefers nearer members. Call this before the first [`Scan::send`].
-    pub(crate) fn set_distances(&mut self, distances: BTreeMap<MemberId, u16>) {
-        if !distances.is_empty() {
-            self.distances = distances;
-            self.assign().expect("the partitions have the same owners as before");
-        }
-    }
-
-    /// Prefers other members to these. Returns true if it no longer waits for one of them. The caller then sends the scan again
-    /// under a new id.
-    pub(crate) fn avoid(&mut self, members: BTreeSet<MemberId>) -> bool {
-        self.avoided = members;
-        if !self.avoided.iter().any(|member| self.waits_for(*member)) {
-            return false;
-        }
-
-        let Ok(chosen) = self.choose_owners() else { return false };
-        let current = self.listings.iter().map(|(member, listing)| (member, &listing.partitions));
-        chosen.iter().ne(current) && self.assign().is_ok()
-    }
-
     /// Records the result of reading a key on which the owners disagreed.
     pub fn on_read(&mut self, key: &Bytes, is_live: bool) -> Outcome<ScanStep> {
         if let Ok(at) = self.candidates.binary_search_by(|candidate| self.range.direction.compare(&candidate.key, key)) {
@@ -267,12 +174,7 @@ impl Scan {
     /// The responses required per partition (R).
     pub(crate) fn quorum(&self) -> usize {
         mutant!(ScanReadsMajority, return 1);
-        self.needed
-    }
-
-    /// Returns (members that responded, members queried).
-    pub fn progress(&self) -> (usize, usize) {
-        (self.listings.values().filter(|listing| listing.wanted.is_none()).count(), self.listings.len())
+        self.owners.needed()
     }
 
     fn fill_page(&mut self, candidates: Vec<Candidate>) {

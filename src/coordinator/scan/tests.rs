@@ -6,6 +6,7 @@ use crate::ring::partition_of;
 use crate::vclock::testing::check;
 use proptest::collection::{btree_map, vec};
 use proptest::prelude::*;
+use std::collections::BTreeSet;
 
 const PARTITIONS: u16 = 256;
 const WALL_MS: u64 = 9;
@@ -67,8 +68,10 @@ impl Model {
     }
 
     fn page(&mut self, delimiter: &'static str, after: Bytes, limit: usize) -> (Vec<Bytes>, Option<Bytes>) {
-        let owners = (0..PARTITIONS).map(|partition| (partition, (0..3).map(|rank| self.owner(partition, rank)).collect()));
-        let mut scan = Scan::new((Bytes::new(), after, limit), owners, 2, MemberId(0)).unwrap();
+        let owners = Vec::from_iter((0..PARTITIONS).map(|partition| [0, 1, 2].map(|rank| self.owner(partition, rank))));
+        let standing = |member| Some(Standing { is_remote: member != MemberId(0), ..Standing::default() });
+        let owners = Owners::new((0..).zip(owners.iter().map(|owners| &owners[..])), 2, standing).unwrap();
+        let mut scan = Scan::new((Bytes::new(), after, limit), owners);
         scan.set_delimiter(delimiter.into(), WALL_MS);
 
         let mut outcome = Outcome::Again;
@@ -79,7 +82,7 @@ impl Model {
                     for (member, request) in Vec::from_iter(scan.requests(OperationId(1))) {
                         let page = self.answer(member, request);
                         self.items += page.items.len();
-                        outcome = scan.on_page(member, page, &|_| 0, WALL_MS);
+                        outcome = scan.on_page(member, page, WALL_MS);
                     }
                 }
                 Outcome::Done(ScanStep::Read(keys)) => {

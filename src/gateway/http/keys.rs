@@ -14,13 +14,15 @@ use crate::gateway::json::KeyJson;
 use crate::limits::{KEY_BYTES_MAX, SCAN_PAGE_KEYS_MAX, VALUE_BYTES_MAX, scan_page_bytes, scan_working_bytes};
 use crate::message::DatabaseId;
 use crate::message::folders::Direction;
-use crate::ops::{DeletedPage, PrefixDelete, Projection, Range, Read, Scan};
+use crate::message::query::IndexState;
+use crate::ops::{DeletedPage, Effort, PrefixDelete, Projection, Range, Read, Scan};
 use crate::server::Class;
 use axum::extract::{Extension, Request};
 use axum::http::{HeaderMap, StatusCode};
 use bytes::Bytes;
 use percent_encoding::{NON_ALPHANUMERIC, percent_encode};
 use serde::Serialize;
+use std::time::Duration;
 
 /// Default page size of a listing, in keys.
 const LIMIT_DEFAULT: u64 = 100;
@@ -39,11 +41,24 @@ struct Listed {
     /// The number of values that were read for the page.
     #[serde(skip_serializing_if = "Option::is_none")]
     examined: Option<usize>,
-    /// Why no value could meet the filter.
+    /// The number of keys that the owners listed for it.
     #[serde(skip_serializing_if = "Option::is_none")]
-    note: Option<String>,
+    listed: Option<u64>,
+    #[serde(flatten)]
+    remarks: Remarks,
     #[serde(flatten)]
     rest: Rest,
+}
+
+/// What a page or a count says about its filter.
+#[derive(Serialize, Default)]
+struct Remarks {
+    /// The worst state of its indexes.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    index: Option<&'static str>,
+    /// Why no value could meet it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    note: Option<String>,
 }
 
 /// It has either the count, or a part of it and the URL that goes on.
@@ -55,8 +70,8 @@ struct Count {
     at_least: Option<u64>,
     #[serde(skip_serializing_if = "Option::is_none")]
     next: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    note: Option<String>,
+    #[serde(flatten)]
+    remarks: Remarks,
 }
 
 #[derive(Serialize)]
@@ -76,6 +91,17 @@ struct Rest {
     /// The key in that URL, for a client that builds its own.
     #[serde(skip_serializing_if = "Option::is_none")]
     cursor: Option<KeyJson>,
+}
+
+impl Remarks {
+    fn of(effort: &Effort, range: &Range, has_more: bool) -> Remarks {
+        let name = |state| match state {
+            IndexState::Ready => "ready",
+            IndexState::Building { .. } => "building",
+            IndexState::Refused => "refused",
+        };
+        Remarks { index: effort.index.map(name), note: effort.diagnosis.note(&range.filter, has_more) }
+    }
 }
 
 impl Rest {
@@ -110,7 +136,7 @@ fn range_of(query: &Query) -> Result<Range, Problem> {
     // The cursor of an order is longer than its key.
     let bound = |name| if filter.has_order() { Ok(query.bytes(name).into()) } else { key_parameter(query, name) };
     let scan = scan.between(bound("after")?, bound("before")?, direction);
-    Ok(Range { scan, filter, projection, read, page_bytes: VALUE_BYTES_MAX })
+    Ok(Range { scan, filter, projection, read, page_bytes: VALUE_BYTES_MAX, patience: Duration::ZERO })
 }
 
 /// The memory that reading a range takes, in bytes. The last value of a page may take as much as the others together.
@@ -126,18 +152,29 @@ async fn list_page(state: &AppState, query: &Query, range: Range) -> HandlerResu
     if !wants_values && range.filter.is_empty() {
         let page = range.scan.page(state.backend()).await?;
         let keys = page.keys.iter().map(|key| KeyJson::new(key)).collect();
-        let listed = Listed { keys, entries: None, examined: None, note: None, rest: Rest::of(page.next, query) };
+        let listed = Listed {
+            keys,
+            entries: None,
+            examined: None,
+            listed: None,
+            remarks: Remarks::default(),
+            rest: Rest::of(page.next, query),
+        };
         return Ok(json_response(StatusCode::OK, &listed));
     }
 
     let _memory = state.ledger().take(Class::Pages, working_bytes(&range)).await?;
     let page = range.page(state.backend()).await?;
-    let entries = page.matches.iter().map(|entry| EntryResult::found(&entry.key, &entry.found, range.read.last_writer_wins));
+    let entries = page
+        .matches
+        .iter()
+        .filter_map(|entry| Some(EntryResult::found(&entry.key, entry.found.as_ref()?, range.read.last_writer_wins)));
     let listed = Listed {
         keys: page.matches.iter().map(|entry| KeyJson::new(&entry.key)).collect(),
         entries: wants_values.then(|| entries.collect()),
-        examined: Some(page.diagnosis.examined),
-        note: page.diagnosis.note(&range.filter, page.next.is_some()),
+        examined: Some(page.effort.diagnosis.examined),
+        listed: (!range.filter.is_empty()).then_some(page.effort.listed),
+        remarks: Remarks::of(&page.effort, &range, page.next.is_some()),
         rest: Rest::of(page.next, query),
     };
     Ok(json_response(StatusCode::OK, &listed))
@@ -150,10 +187,11 @@ async fn count(state: &AppState, query: &Query, range: Range) -> HandlerResult {
     let _memory = state.ledger().take(Class::Pages, working_bytes(&range)).await?;
     let counted = range.count(state.backend()).await?;
     let sum = earlier + counted.count;
-    let note = counted.diagnosis.note(&range.filter, counted.next.is_some()).filter(|_| sum == 0);
+    let mut remarks = Remarks::of(&counted.effort, &range, counted.next.is_some());
+    remarks.note.take_if(|_| sum > 0);
     let count = match counted.next {
-        None => Count { count: Some(sum), note, ..Count::default() },
-        Some(scan) => Count { at_least: Some(sum), next: Some(url_at(&scan, query, "counted", sum)), note, ..Count::default() },
+        None => Count { count: Some(sum), remarks, ..Count::default() },
+        Some(scan) => Count { at_least: Some(sum), next: Some(url_at(&scan, query, "counted", sum)), remarks, ..Count::default() },
     };
     Ok(json_response(StatusCode::OK, &count))
 }

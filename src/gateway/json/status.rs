@@ -1,9 +1,14 @@
 //! Peer status as JSON.
 
-use crate::message::{ExchangeStatus, HintStatus, LinkStatus, Quorum, Status, SyncMode, ViewState};
+use super::KeyJson;
+use crate::message::{ExchangeStatus, HintStatus, IndexStatus, LinkStatus, Quorum, Status, SyncMode, ViewState};
 use crate::ring::MemberId;
 use serde_json::json;
 use std::collections::BTreeMap;
+
+fn index_json(IndexStatus { prefix, path, keys, bytes, is_ready }: &IndexStatus) -> serde_json::Value {
+    json!({ "prefix": KeyJson::new(prefix), "path": path, "keys": keys, "bytes": bytes, "is_ready": is_ready })
+}
 
 /// The name of a gossip state.
 pub fn state_text(state: ViewState) -> &'static str {
@@ -88,6 +93,8 @@ pub fn status_json(name: &str, address: &str, status: &Status) -> serde_json::Va
         "scrub_rounds": member.scrub_rounds,
         "scrubbed_bytes": member.scrubbed_bytes,
         "scrub_damage": member.scrub_damage,
+        "index_bytes": member.index_bytes,
+        "indexes": Vec::from_iter(member.indexes.iter().map(index_json)),
         "links": links,
         "exchanges": comparisons,
         "incarnation": gossip.incarnation,

@@ -1,16 +1,19 @@
 //! Explains why a filter matches nothing, if the documents never have a field of the type that it tests.
 
 use super::field::Field;
-use super::scalar::Scalar;
 use super::{Comparison, Condition, Filter, Test};
 use crate::message::Found;
+use crate::message::query::{IndexState, Statistics};
+use crate::vclock::terms::{Rank, Ranks, Scalar};
 use crate::vclock::{Path, json_text};
 
 /// The types of the fields that a scan has found at the paths of its filter.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Diagnosis {
-    /// The number of those values.
+    /// The number of values that have been read.
     pub examined: usize,
+    /// The number of keys in the indexes that have been consulted.
+    indexed: u64,
     /// The best finding for each condition. Empty before the first value.
     findings: Vec<Finding>,
 }
@@ -50,9 +53,27 @@ impl Diagnosis {
         }
     }
 
+    /// Takes the types in the indexes into account.
+    pub fn observe_indexes(&mut self, filter: &Filter, statistics: &Statistics) {
+        for (number, (condition, index)) in filter.all_conditions().zip(&statistics.indexes).enumerate() {
+            if index.state == IndexState::Ready && statistics.keys > 0 {
+                self.indexed = statistics.keys;
+                self.findings.resize(filter.all_conditions().count(), Finding::Bytes);
+                let finding = index.ranks.map_or(Finding::RightType, |ranks| condition.judge_ranks(ranks));
+                self.findings[number] = finding.max(self.findings[number].clone());
+            }
+        }
+    }
+
+    /// True if an index lacks a path, and no value has been read that would show why.
+    pub fn needs_sample(&self) -> bool {
+        self.examined == 0 && self.findings.contains(&Finding::Bytes)
+    }
+
     /// Adds the diagnosis of another page of the same scan.
     pub fn merge(&mut self, other: Diagnosis) {
         self.examined += other.examined;
+        self.indexed = self.indexed.max(other.indexed);
         self.findings.resize(self.findings.len().max(other.findings.len()), Finding::Bytes);
         for (best, finding) in self.findings.iter_mut().zip(other.findings) {
             *best = finding.max(best.clone());
@@ -79,7 +100,9 @@ impl Diagnosis {
             Finding::Missing | Finding::RightType => format!("has {path}. Check the path and the prefix"),
         };
         let caveat = if has_more { ". The scan has not ended, and later values may differ" } else { "" };
-        Some(format!("none of the values that were examined ({}) {explanation}{caveat}", self.examined))
+        let is_typed = matches!(finding, Finding::OtherType(_) | Finding::OtherMembers(_));
+        let examined = if is_typed { self.indexed.max(self.examined as u64) } else { self.examined as u64 };
+        (examined > 0).then(|| format!("none of the values that were examined ({examined}) {explanation}{caveat}"))
     }
 }
 
@@ -92,16 +115,35 @@ impl Condition {
             Field::Json(json) if json.starts_with('{') => Type::Object,
             Field::Json(_) | Field::Set(_) => field.scalar().as_ref().map_or(Type::Array, Type::of),
         };
+        self.judge_type(seen, || field.members().iter().map(Type::of).collect())
+    }
 
-        let Test::Compare(comparison, operands) = &self.test else {
-            return if self.accepts(field) { Finding::RightType } else { Finding::OtherType(seen) };
+    /// Like `judge`, for all fields of an index. [`Finding::Bytes`] if it has none.
+    fn judge_ranks(&self, ranks: Ranks) -> Finding {
+        let types = |has: fn(Ranks, Rank) -> bool| {
+            Type::BY_RANK.into_iter().filter(move |(rank, _)| has(ranks, *rank)).map(|(_, seen)| seen)
+        };
+        if matches!(self.test, Test::Missing) && !ranks.has_field(Rank::Bytes) {
+            return Finding::RightType;
+        }
+        types(Ranks::has_field)
+            .map(|seen| self.judge_type(seen, || types(Ranks::has_member).collect()))
+            .fold(Finding::Bytes, Finding::max)
+    }
+
+    /// `members` gives the types in an array.
+    fn judge_type(&self, seen: Type, members: impl Fn() -> Vec<Type>) -> Finding {
+        let (comparison, operands) = match &self.test {
+            Test::Compare(comparison, operands) => (comparison, operands),
+            Test::IsScalar if matches!(seen, Type::Object | Type::Array) => return Finding::OtherType(seen),
+            _ => return Finding::RightType,
         };
         // A field of any type may be null in other documents.
         let is_wanted =
             |seen| operands.is_empty() || operands.iter().any(|operand| [seen, Type::Null].contains(&Type::of(operand)));
         match comparison {
             Comparison::Has if seen == Type::Array => {
-                let types = Vec::from_iter(field.members().iter().map(Type::of));
+                let types = members();
                 let other = types.first().filter(|_| !types.iter().copied().any(is_wanted));
                 other.map_or(Finding::RightType, |seen| Finding::OtherMembers(*seen))
             }
@@ -142,6 +184,18 @@ fn type_remedy(seen: Type) -> &'static str {
 }
 
 impl Type {
+    const BY_RANK: [(Rank, Type); 9] = [
+        (Rank::Null, Type::Null),
+        (Rank::False, Type::Bool),
+        (Rank::True, Type::Bool),
+        (Rank::Negative, Type::Number),
+        (Rank::Zero, Type::Number),
+        (Rank::Positive, Type::Number),
+        (Rank::String, Type::String),
+        (Rank::Object, Type::Object),
+        (Rank::Array, Type::Array),
+    ];
+
     fn of(scalar: &Scalar) -> Type {
         match scalar {
             Scalar::Null => Type::Null,

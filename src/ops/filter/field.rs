@@ -1,8 +1,8 @@
 //! Finds the field at a path, in a value and in its siblings.
 
-use super::scalar::Scalar;
 use crate::broken::unless_mutant;
 use crate::message::{Found, Members, Value};
+use crate::vclock::terms::Scalar;
 use crate::vclock::{Path, json_text};
 
 /// The field at a path, in one version of a value.

@@ -2,10 +2,11 @@
 
 mod diagnosis;
 mod field;
-mod number;
+#[cfg(test)]
+mod index_tests;
 mod parse;
 mod projection;
-mod scalar;
+mod ranges;
 #[cfg(test)]
 mod tests;
 
@@ -15,9 +16,9 @@ pub use projection::Projection;
 use crate::limits::{FILTER_CONDITIONS_MAX, FILTER_OPERANDS_MAX};
 use crate::message::folders::Direction;
 use crate::message::{Conflict, Found, Value};
+use crate::vclock::terms::Scalar;
 use crate::vclock::{Path, json_text};
 use field::Field;
-use scalar::Scalar;
 use serde_json::value::RawValue;
 use std::cmp::Ordering;
 

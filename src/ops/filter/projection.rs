@@ -30,11 +30,11 @@ impl Projection {
         Ok(Projection::Fields(paths))
     }
 
-    pub(crate) fn apply(&self, found: Found) -> Found {
+    pub(crate) fn apply(&self, found: Found) -> Option<Found> {
         match self {
-            Projection::Whole => found,
-            Projection::Fields(paths) => keep_fields(paths, found),
-            Projection::Nothing => Found { value: None, conflicts: Vec::new(), dots: Default::default(), ..found },
+            Projection::Whole => Some(found),
+            Projection::Fields(paths) => Some(keep_fields(paths, found)),
+            Projection::Nothing => None,
         }
     }
 }

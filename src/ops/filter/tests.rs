@@ -1,7 +1,7 @@
-use super::number::Number;
 use super::*;
 use crate::message::{Conflict, Members};
 use crate::ops::testing::found;
+use crate::vclock::terms::Number;
 use bytes::Bytes;
 use rand::rngs::ChaCha8Rng;
 use rand::{RngExt, SeedableRng};
@@ -130,8 +130,7 @@ fn siblings_stand_at_the_first_that_meets_the_conditions() {
 
 #[test]
 fn terms_sort_by_type_and_then_by_value_whatever_key_follows() {
-    let ascending =
-        r#"null false true -1e30 -10.5 -10 -0.001 0 1e-30 0.1 0.11 9 10 1e30 "" "\u0000" "a" "a\u0000" "ab" "b" "\udbff\udfff""#;
+    let ascending = r#"null false true -1e300 -1e30 -10.5 -10 -0.001 0 1e-300 1e-30 0.1 0.101 0.11 9 10 1e30 1e300 "" "\u0000" "a" "a\u0000" "ab" "b" "\udbff\udfff""#;
     let terms = Vec::from_iter(ascending.split(' ').map(|json| Scalar::of(json).unwrap().term()));
     for pair in terms.windows(2) {
         assert!([&pair[0][..], &[u8::MAX; 4]].concat() < pair[1], "{pair:?}");
@@ -144,6 +143,7 @@ fn a_filter_that_cannot_match_says_why() {
     let note = |conditions, values: &[Found]| {
         let filter = filter(conditions);
         let mut diagnosis = Diagnosis::default();
+        diagnosis.examined = values.len();
         values.iter().for_each(|found| diagnosis.observe(&filter, found));
         diagnosis.note(&filter, false)
     };
@@ -172,7 +172,7 @@ fn a_filter_that_cannot_match_says_why() {
 #[test]
 fn a_projection_keeps_its_paths_and_their_siblings() {
     let found = with_siblings(r#"{"a":{"b":1,"c":2},"d":3,"e":[{"f":4}],"g":5}"#, "h", &[r#"{"i":6,"j":7}"#, "8"]);
-    let project = |paths: &str| Projection::of(paths.split(',')).unwrap().apply(found.clone());
+    let project = |paths: &str| Projection::of(paths.split(',')).unwrap().apply(found.clone()).unwrap();
 
     assert_eq!(project("a.b,d,e.0,g.x,other"), document(r#"{"a":{"b":1},"d":3,"e":[{"f":4}]}"#));
     assert_eq!(project("h.i"), with_siblings("{}", "h", &[r#"{"i":6}"#, "8"]));
@@ -218,7 +218,7 @@ fn numbers_compare_by_value_however_they_are_written() {
     for _ in 0..5_000 {
         let ((one, one_text), (other, other_text)) = (draw(), draw());
         assert_eq!(Number::of(&one_text).compare(&Number::of(&other_text)), one.cmp(&other), "{one_text} {other_text}");
-        assert_eq!(Number::of(&one_text).sortable_bytes().cmp(&Number::of(&other_text).sortable_bytes()), one.cmp(&other));
+        assert_eq!(Number::of(&one_text).term().cmp(&Number::of(&other_text).term()), one.cmp(&other));
     }
     assert_eq!(Number::of("-0.0e99999999999999999999"), Number::of("0"));
 }

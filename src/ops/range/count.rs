@@ -1,16 +1,15 @@
 //! Counts the keys of a range.
 
-use super::Range;
-use crate::limits::SCAN_PAGE_KEYS_MAX;
+use super::{Effort, Range};
+use crate::limits::{QUERY_KEYS_MAX, SCAN_PAGE_KEYS_MAX};
 use crate::message::Failure;
-use crate::ops::filter::Diagnosis;
 use crate::ops::{Backend, Projection, Runtime, Scan, invalid};
 
 /// The count of a part of a [`Range`].
 #[derive(Debug, Default)]
 pub struct Counted {
     pub count: u64,
-    pub(crate) diagnosis: Diagnosis,
+    pub(crate) effort: Effort,
     /// The rest of the scan, if time has run out.
     pub next: Option<Scan>,
 }
@@ -24,7 +23,7 @@ impl Range {
 
         let due = backend.runtime().monotonic() + self.timeout() / 2;
         let mut range = Range { projection: Projection::Nothing, ..self.clone() };
-        range.scan.page_keys = SCAN_PAGE_KEYS_MAX as u32;
+        range.scan.page_keys = if self.filter.is_empty() { SCAN_PAGE_KEYS_MAX } else { QUERY_KEYS_MAX } as u32;
 
         let mut counted = Counted::default();
         loop {
@@ -32,15 +31,20 @@ impl Range {
                 range.scan.page(backend).await.map(|page| (page.keys.len(), page.next))?
             } else {
                 let page = range.page_by_key(backend, due).await?;
-                counted.diagnosis.merge(page.diagnosis);
+                counted.effort.merge(page.effort);
                 (page.matches.len(), page.next)
             };
             counted.count += count as u64;
 
             match next {
                 Some(scan) if backend.runtime().monotonic() < due => range.scan = scan,
-                next => return Ok(Counted { next, ..counted }),
+                next => break counted.next = next.map(|next| Scan { page_keys: self.scan.page_keys, ..next }),
             }
         }
+
+        if counted.count == 0 {
+            Box::pin(self.explain_silence(backend, &mut counted.effort.diagnosis)).await?;
+        }
+        Ok(counted)
     }
 }

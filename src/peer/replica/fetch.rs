@@ -159,13 +159,16 @@ impl Replica {
         let item = |ListedKey { key, hash, hidden_ms }: ListedKey| ScanItem { key: key.into(), hash, hidden_ms };
         let items = items.into_iter().map(item).collect();
 
-        let is_complete = |partition| cx.cluster.is_writer(partition) && self.counts_as_complete(partition);
-        let incomplete: Vec<u16> =
-            request.scan.partitions.iter().copied().filter(|partition| !is_complete(PartitionId(*partition))).collect();
-
+        let incomplete = self.incomplete_among(cx.cluster, &request.scan.partitions);
         let page = ScanPage { operation: request.scan.operation, items, more, complete: incomplete.is_empty(), incomplete };
         let after = store.ack_barrier(store.appended());
         self.respond(cx, from, PeerMessage::ScanPage(page), after);
+    }
+
+    /// The partitions of which this peer may lack keys.
+    pub(super) fn incomplete_among(&self, cluster: &Cluster, partitions: &[u16]) -> Vec<u16> {
+        let is_complete = |partition| cluster.is_writer(partition) && self.counts_as_complete(partition);
+        partitions.iter().copied().filter(|partition| !is_complete(PartitionId(*partition))).collect()
     }
 
     /// Serves a read, in order with the other tasks for its key.

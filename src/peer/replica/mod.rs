@@ -7,6 +7,7 @@ mod fetch;
 mod losses;
 mod maintenance;
 mod object_sizes;
+mod query;
 mod reports;
 mod steps;
 #[cfg(test)]
@@ -26,12 +27,13 @@ use crate::message::folders::FolderAsk;
 use crate::message::{Apply, Failure, FailureKind, Fetch, Lsn, OperationId, is_internal_key};
 use crate::peer::PeerMessage;
 use crate::ring::{MemberId, PartitionId};
-use crate::storage::{DedupEntry, DiskJob, Location, Replacement, Store, StoreError};
+use crate::storage::{DedupEntry, DiskJob, IndexName, Location, Replacement, Store, StoreError};
 use crate::vclock::{CheckedTime, DotSet, Selection};
 use bytes::Bytes;
 use expiry::ExpirySweep;
 use losses::Losses;
 use maintenance::Maintenance;
+use query::DeferredQueries;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use steps::Steps;
@@ -48,6 +50,7 @@ pub(super) struct Replica {
     next_warning_ms: u64,
     /// Scans waiting for a partition's index to load.
     deferred_scans: Vec<(MemberId, FolderAsk)>,
+    deferred_queries: DeferredQueries,
     pub expiry: ExpirySweep,
     /// The coordinators of declined deadlines, from which pulls have yet to be requested.
     pub declined: Vec<(PartitionId, MemberId)>,
@@ -83,6 +86,8 @@ pub(super) enum Task {
     /// Drop the versions that expired by this time.
     Expire(Bytes, CheckedTime),
     MeasureObjects(Bytes),
+    /// Update an index of a field.
+    Index(Bytes, Box<IndexName>),
     /// Apply a pulled entry or context.
     ApplyPulled(OperationId, PulledItem),
     /// Read an entry for a pull: the key, the response id and the slot in the response.
@@ -155,6 +160,7 @@ impl Task {
             | Task::DeliverHint(key, _)
             | Task::Expire(key, _)
             | Task::MeasureObjects(key)
+            | Task::Index(key, _)
             | Task::Serve(key, ..) => key,
             Task::ApplyPulled(_, item) => item.key(),
         }
@@ -171,6 +177,7 @@ impl Replica {
             last_ticket: 0,
             next_warning_ms: 0,
             deferred_scans: Vec::new(),
+            deferred_queries: DeferredQueries::default(),
             expiry: ExpirySweep::new(now),
             declined: Vec::new(),
             object_sizes: BTreeMap::new(),

@@ -45,6 +45,7 @@ impl Requests {
             Request::Read(read) => self.admit_read(cx, replica, to, read, lookup, locked),
             Request::Write(write) => self.admit_write(cx, replica, to, write, lookup, locked),
             Request::Scan { list, delimiter, direction } => self.start_scan(cx, replica, to, &list, delimiter, direction),
+            Request::Query(query) => self.start_query(cx, replica, to, *query),
             Request::Why(why) => self.check_serving(cx.cluster, replica).and_then(|()| self.start_why(cx, replica, to, &why)),
             _ => unreachable!("admin requests are handled by the peer"),
         };

@@ -38,6 +38,7 @@ mod partial_write;
 pub(super) mod pending_transaction;
 mod prepare;
 mod prior_read;
+mod query;
 mod quorum;
 mod read;
 mod read_mode;

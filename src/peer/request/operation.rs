@@ -6,13 +6,14 @@ use super::large_read::leave_out;
 use super::ordered_delete::Order;
 use super::partial_write::Inquiry;
 use super::prior_read::{Extent, PriorRead};
+use super::query::send_asks;
 use super::read::read_failure;
 use super::read_mode::ReadMode;
 use super::retry::WriteId;
 use super::scan::send_scan;
 use super::{Diverted, Requests};
 use crate::broken::unless_mutant;
-use crate::coordinator::{Intent, PreferenceList, Read, RecordedWrite, Scan, WhyQuery, Write, WriteConcern};
+use crate::coordinator::{Fanout, Intent, PreferenceList, QueryRound, Read, RecordedWrite, Scan, WhyQuery, Write, WriteConcern};
 use crate::message::forwarding::{ForwardBody, ForwardMessage};
 use crate::message::values::BriefReply;
 use crate::message::{Failure, FailureKind, KeyRead, Lsn, OperationId, Quorum, Reply};
@@ -104,6 +105,8 @@ pub(in crate::peer) enum Machine {
     Read { read: Read, options: ReplyOptions },
     /// A scan.
     Scan(Box<Scan>),
+    /// A round of a query.
+    Query(Box<QueryRound>),
     /// A `detail` request. `path` is in the client's syntax.
     Why { query: WhyQuery, path: String },
     /// A forwarded request or transaction.
@@ -260,7 +263,7 @@ impl Requests {
     }
 
     /// Resends an operation's unanswered requests.
-    fn resend(&mut self, cx: &mut Cx<'_>, id: OperationId) {
+    pub(super) fn resend(&mut self, cx: &mut Cx<'_>, id: OperationId) {
         let preference_list = match self.operations.get(&id).map(|operation| &operation.machine) {
             Some(Machine::Write { write, .. }) => cx.cluster.preference_list(cx.cluster.partition_of(write.key())),
             _ => PreferenceList::default(),
@@ -269,6 +272,7 @@ impl Requests {
             Some(Machine::Write { write, .. }) => write.send(id, &preference_list, cx.outgoing.messages()),
             Some(Machine::Read { read, .. }) => read.resend(id, cx.now.monotonic_ms, cx.outgoing.messages()),
             Some(Machine::Scan(scan)) => send_scan(cx, id, scan),
+            Some(Machine::Query(round)) => send_asks(cx, round.requests(id)),
             Some(Machine::Why { query, .. }) => query.send(id, cx.outgoing.messages()),
             Some(Machine::PendingWrite(_) | Machine::Forward(_)) | None => {}
         }
@@ -292,7 +296,7 @@ impl Requests {
             let Some(operation) = self.operations.get(&id) else { continue };
             match &operation.machine {
                 Machine::Read { .. } => self.refresh_read_targets(cx, replica, id),
-                Machine::Scan(scan) if scan.waits_for(member) => self.fail_over_scan(cx, replica, id),
+                Machine::Scan(_) | Machine::Query(_) => self.fail_over_scan(cx, replica, id, member),
                 Machine::Why { .. } => self.fail_over_why(cx, replica, id, member),
                 Machine::Forward(_) => self.fail_over_forward(cx, replica, id, member),
                 Machine::Write { .. } => self.replicate_to_fallbacks(cx, id),
@@ -305,7 +309,7 @@ impl Requests {
     pub fn avoid_stuck_members(&mut self, cx: &mut Cx<'_>, replica: &mut Replica) {
         for id in Vec::from_iter(self.operations.iter().map(|(id, _)| id)) {
             self.reassign_read(cx, id);
-            self.reassign_scan(cx, replica, id);
+            self.reassign_scan(cx, id);
             self.prune_stragglers(cx, replica, id);
             if self.forwarded_transaction(id).is_some_and(|call| call.is_stuck(cx.health())) {
                 self.end_without_quorum(cx, replica, id);
@@ -373,10 +377,8 @@ impl Requests {
                 (FailureKind::Unknown, message)
             }
             Machine::Read { read, .. } => (FailureKind::Unavailable, read_failure(&read.failure())),
-            Machine::Scan(scan) => {
-                let (answered, queried) = scan.progress();
-                (FailureKind::Unavailable, format!("{answered} of {queried} peers answered the scan in time: try again"))
-            }
+            Machine::Scan(scan) => (FailureKind::Unavailable, unanswered_scan(scan.progress())),
+            Machine::Query(round) => (FailureKind::Unavailable, unanswered_scan(round.progress())),
             Machine::Forward(forwarding) if forwarding.is_write() => {
                 let name = cx.cluster.name_of(forwarding.target());
                 (FailureKind::Unknown, format!("{name}, which received the write, did not respond. It may or may not take effect"))
@@ -434,6 +436,10 @@ impl Requests {
     pub fn pop_due_check(&mut self, now: Now) -> Option<OperationId> {
         self.checks.pop_front_if(|check| check.0 <= now.monotonic_ms).map(|check| check.1)
     }
+}
+
+fn unanswered_scan((answered, asked): (usize, usize)) -> String {
+    format!("{answered} of {asked} peers answered the scan in time: try again")
 }
 
 /// Sends an operation's result, and counts it if it is a failure.

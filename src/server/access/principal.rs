@@ -4,12 +4,13 @@ use super::Failures;
 use crate::auth::{Action, Grant, Rights};
 use crate::limits::REVOKED_CLOSE_MS;
 use crate::message::reserved_channels::{EVENT_CHANNEL_PREFIX, KEY_CHANNEL_PREFIX};
-use crate::message::{Failure, Reply, Status, TransactionRequest, key_name};
+use crate::message::{Failure, Reply, Request, Status, TransactionRequest, key_name};
 use crate::ring::Change;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use tokio::sync::Notify;
+use twox_hash::XxHash3_64;
 
 /// An authenticated identity. All connections that use one token share it.
 #[derive(Clone, Debug)]
@@ -62,6 +63,15 @@ impl Principal {
     #[inline]
     pub(crate) fn authorize(&self, action: Action<'_>) -> Result<(), Failure> {
         self.0.authorize(action)
+    }
+
+    /// Authorizes a plain request, and charges the indexes that it may cause to this token.
+    #[inline]
+    pub(crate) fn authorize_request(&self, request: &mut Request) -> Result<(), Failure> {
+        if let Request::Query(query) = request {
+            query.search.token = XxHash3_64::oneshot(self.name().as_bytes());
+        }
+        self.authorize(Action::of_plain_request(request))
     }
 
     /// Authorizes every step of a transaction.
@@ -127,6 +137,7 @@ impl Principal {
     pub(crate) fn redact_status(&self, status: &mut Status) {
         if !self.may_see_alarms() {
             status.member.alarms.fill("details hidden; use a token without prefixes".to_string());
+            status.member.indexes.clear();
         }
     }
 

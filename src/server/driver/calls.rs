@@ -19,7 +19,7 @@ use std::sync::Arc;
 impl Driver {
     /// Authorizes and admits a native client's call.
     #[inline]
-    pub(in crate::server) fn on_client_call(&mut self, client: u64, watch: &Arc<ConnectionWatch>, id: u64, call: Call) {
+    pub(in crate::server) fn on_client_call(&mut self, client: u64, watch: &Arc<ConnectionWatch>, id: u64, mut call: Call) {
         if matches!(call, Call::Admin(_)) {
             // The pending batch may detect a long pause, after which this client's input must be discarded.
             self.run_batch();
@@ -33,8 +33,8 @@ impl Driver {
 
         state.in_flight += 1;
         let from = Origin { client, request: id };
-        let authorized = match &call {
-            Call::Request(request) => state.principal.authorize(Action::of_plain_request(request)).inspect(|()| {
+        let authorized = match &mut call {
+            Call::Request(request) => state.principal.authorize_request(request).inspect(|()| {
                 if matches!(request, Request::Form(_)) {
                     tracing::info!(by = %state.principal.name(), address = %state.connection.address, "cluster formation requested");
                 }

@@ -95,7 +95,7 @@ impl Driver {
         let sample = Sample {
             pinned: resident.saturating_sub(cached),
             accounted: self.peer.held_memory_in_use(),
-            index: self.peer.store().trie_bytes(),
+            index: self.peer.store().trie_bytes() + self.peer.store().field_indexes().bytes(),
             serial_keys: serial.map_or(0, |usage| usage.key_bytes()),
             buffers,
         };

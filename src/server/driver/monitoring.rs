@@ -62,9 +62,10 @@ impl Driver {
         }
     }
 
-    /// The warnings of the frontends. They concern applications, so they are no reason to delay work on the cluster.
+    /// The warnings about scripts and queries. They concern applications, so they are no reason to delay work on the cluster.
     pub(in crate::server) fn warnings(&self) -> Vec<String> {
-        Vec::from_iter(self.frontends.monitor().scripts.review(self.clock.now().monotonic_ms))
+        let now = self.clock.now();
+        self.frontends.monitor().scripts.review(now.monotonic_ms).into_iter().chain(self.peer.index_warning(now)).collect()
     }
 
     pub(in crate::server) fn counters(&self) -> Counters {

@@ -2,9 +2,9 @@
 //! would have started by the time that the first reply shows their size.
 
 use super::{Driver, Phase, slot_key};
-use crate::limits::{self, FREE_BUFFER_BYTES_MAX, REPLY_BYTES_PER_COST, REQUEST_COPIES, scan_working_bytes};
+use crate::limits::{self, FREE_BUFFER_BYTES_MAX, REPLY_BYTES_PER_COST, REQUEST_COPIES};
 use crate::message::changes::ChangesReply;
-use crate::message::{Found, Reply, Request};
+use crate::message::{Found, Reply};
 use crate::peer::{Call, Response};
 use crate::server::{Charge, Class, Ledger, NoRoom};
 use std::collections::{BTreeMap, VecDeque};
@@ -72,7 +72,7 @@ impl Driver {
     pub(in crate::server) fn reserve_reply(&mut self, client: u64, id: u64, call: &Call) -> Result<(), usize> {
         let bytes = match call {
             _ if self.phase != Phase::Serving => return Ok(()),
-            Call::Request(Request::Scan { list, .. }) => scan_working_bytes(list.limit as usize),
+            Call::Request(request) if let Some(bytes) = request.listing_bytes() => bytes,
             _ if let Some(cost) = self.peer.read_cost(call) => REPLY_BYTES_PER_COST * cost,
             _ => return Ok(()),
         };

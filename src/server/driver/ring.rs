@@ -94,7 +94,7 @@ impl Driver {
 
         let is_retry = match request {
             Request::Ring | Request::Status | Request::Describe | Request::Form(_) => return None,
-            Request::Read(_) | Request::Scan { .. } | Request::Why(_) => false,
+            Request::Read(_) | Request::Scan { .. } | Request::Query(_) | Request::Why(_) => false,
             Request::Write(write) => write.retry.is_some_and(|retry| retry.first.is_some()),
         };
         // Only this peer knows the outcome of the first attempt.

@@ -366,6 +366,7 @@ fn contents(scrape: &mut Scrape, status: &Status, collections_near_limit: usize)
 
     scrape.bytes("log", "Size of the log", member.log_bytes);
     scrape.bytes("trie", "Memory used by keys and their versions, without values", member.trie_bytes);
+    scrape.bytes("field_indexes", "Memory used by the indexes of fields", member.index_bytes);
     scrape.bytes("memory_max", "Memory limit of the process (--memory)", member.memory_bytes_max);
     scrape.bytes("memory_held", "Memory in use for the index, the serial databases and buffers", member.memory_held_bytes);
     scrape.bytes("memory_cache", "Memory used by the record cache", member.memory_cache_bytes);

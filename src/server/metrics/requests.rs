@@ -457,6 +457,7 @@ fn kind_and_key(request: &Request) -> (&'static str, Bytes) {
         },
         Request::Read(read) => ("get", read.key.clone()),
         Request::Scan { list, .. } => ("list", list.prefix.clone()),
+        Request::Query(query) => ("list", query.search.prefix.clone()),
         Request::Why(Why { key, .. }) => ("why", key.clone()),
         Request::Ring | Request::Status | Request::Describe | Request::Form(_) => ("other", Bytes::new()),
     }

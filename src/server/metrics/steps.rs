@@ -54,7 +54,7 @@ fn kind_of(event: &Event) -> &'static str {
         Event::Call { call, .. } => match call.request() {
             Some(Request::Read(_)) => "read",
             Some(Request::Write(_)) => "write",
-            Some(Request::Scan { .. }) => "scan",
+            Some(Request::Scan { .. } | Request::Query(_)) => "scan",
             _ => "other call",
         },
         Event::Message { message, .. } => match message {
@@ -68,7 +68,11 @@ fn kind_of(event: &Event) -> &'static str {
             | PeerMessage::Agreed(_)
             | PeerMessage::Confirmed(_)
             | PeerMessage::Values(ValueMessage::Answers(..)) => "read response",
-            PeerMessage::ScanAsk(_) | PeerMessage::ScanPage(_) | PeerMessage::Folders(_) | PeerMessage::Feed(_) => "scan",
+            PeerMessage::ScanAsk(_)
+            | PeerMessage::ScanPage(_)
+            | PeerMessage::Folders(_)
+            | PeerMessage::Feed(_)
+            | PeerMessage::Query(_) => "scan",
             PeerMessage::Exchange(_) => "anti-entropy",
             PeerMessage::Forwarding(_) => "forwarded request",
             PeerMessage::Consensus(_) => "consensus",

@@ -33,7 +33,8 @@ pub(in crate::storage) struct Usage {
     pub contexts: usize,
     /// The part that is free slots of the tries.
     pub gaps: usize,
-    /// Data on its way to the disk or a socket. It has its own limits and soon leaves, so it neither refuses nor evicts keys.
+    /// Data on its way to the disk or a socket, and the indexes of fields. Both have their own limits and can leave, so they
+    /// neither refuse nor evict keys.
     pub buffers: usize,
     /// Memory of the largest partition.
     pub largest_partition: usize,
@@ -130,6 +131,11 @@ impl Budget {
     pub fn hint_bytes_max(&self, held: usize) -> usize {
         let available = self.spare_bytes().saturating_add(held).saturating_sub(self.bytes_max / HINT_MARGIN_SHARE);
         available.min(self.bytes_max / HINT_SHARE)
+    }
+
+    /// The memory that the indexes of fields may take. They give way before any key is refused.
+    pub fn field_index_bytes_max(&self) -> usize {
+        if self.is_nearly_short() { 0 } else { self.usable_bytes().saturating_sub(self.usage.lasting) / FIELD_INDEX_SHARE }
     }
 
     /// The memory that eviction should free. Gaps and contexts are what deletes leave behind for a while, so they do not count.
@@ -260,6 +266,8 @@ const REPAIR_SHARE: usize = 16;
 const EVICTION_SHARE: usize = 8;
 /// A peer that is short of memory leaves 1/n of the budget to contexts.
 const CONTEXT_SHARE: usize = 32;
+/// The indexes of fields take at most 1/n of the memory that keys leave.
+const FIELD_INDEX_SHARE: usize = 2;
 /// Hints take at most 1/n of the budget.
 const HINT_SHARE: usize = 8;
 /// Hints leave 1/n of the budget for new keys.

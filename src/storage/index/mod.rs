@@ -5,9 +5,11 @@ pub(crate) mod changes;
 pub(super) mod contexts;
 mod detached;
 pub(super) mod expiry;
+pub(crate) mod fields;
 pub(super) mod hints;
 pub(super) mod object_changes;
 pub(super) mod partition;
+mod prefixes;
 pub(super) mod registers;
 pub(super) mod usage;
 pub(super) mod walk;
@@ -29,6 +31,7 @@ use bytes::Bytes;
 use changes::ChangeLogs;
 use detached::Detached;
 use expiry::Expiry;
+use fields::{FieldIndexes, IndexName, StaleKey};
 use hints::{Hint, Hints};
 use partition::Partition;
 use registers::Registers;
@@ -36,7 +39,7 @@ use smallvec::SmallVec;
 use std::collections::VecDeque;
 use usage::Usage;
 
-/// A store's in-memory index. Apart from the change logs, it is derived from the WAL and rebuilt at startup.
+/// A store's in-memory index. Apart from the change logs and the indexes of fields, it is derived from the WAL and rebuilt at startup.
 #[derive(Debug, Default)]
 pub(super) struct Index {
     membership: Vec<Change>,
@@ -53,6 +56,7 @@ pub(super) struct Index {
     /// The keys of dropped and unloaded partitions that have not been accounted for yet.
     detached: VecDeque<Detached>,
     changes: ChangeLogs,
+    fields: FieldIndexes,
     hash_key: [u8; 16],
 }
 
@@ -115,6 +119,27 @@ impl Index {
 
     pub fn changes_mut(&mut self) -> &mut ChangeLogs {
         &mut self.changes
+    }
+
+    #[inline]
+    pub fn fields(&self) -> &FieldIndexes {
+        &self.fields
+    }
+
+    pub fn fields_mut(&mut self) -> &mut FieldIndexes {
+        &mut self.fields
+    }
+
+    /// The next keys that an index of a field must read. Requires: the partitions of its prefix are loaded.
+    pub fn next_stale_keys(&mut self, name: &IndexName, may_walk: bool, budget: &mut usize) -> Vec<StaleKey> {
+        self.fields.next_stale_keys(name, &self.partitions, may_walk, budget)
+    }
+
+    /// Reports that the hash of a key has changed. That of an absent key is 0.
+    #[inline]
+    fn note_change(&mut self, partition: PartitionId, key: &[u8], old_hash: u64, new_hash: u64) {
+        self.changes.record(partition, key, old_hash, new_hash);
+        self.fields.record(partition, key);
     }
 
     /// All authors, indexed by alias.
@@ -263,7 +288,7 @@ impl Index {
 
         self.set_expiry(partition, key, leaf, None);
         let old = self.partition_mut(partition).trie_mut().remove(key);
-        self.changes.record(partition, key, old.map_or(0, |old| old.hash), 0);
+        self.note_change(partition, key, old.map_or(0, |old| old.hash), 0);
         self.release(partition, old)
     }
 
@@ -288,7 +313,7 @@ impl Index {
             Some(leaf) => Some(trie.replace(leaf, slot)),
             None => trie.insert(key, slot),
         };
-        self.changes.record(partition, key, old.map_or(0, |old| old.hash), hash);
+        self.note_change(partition, key, old.map_or(0, |old| old.hash), hash);
         self.retain(partition, location);
         let old = self.release(partition, old);
 
@@ -330,7 +355,7 @@ impl Index {
         let trie = self.partition_mut(partition).trie_mut();
         if let Some(slot) = trie.get(key) {
             trie.insert(key, Slot { hash, flags: slot.flags & !PLAIN, ..slot });
-            self.changes.record(partition, key, slot.hash, hash);
+            self.note_change(partition, key, slot.hash, hash);
             self.set_expiry(partition, key, None, expiry);
         }
     }

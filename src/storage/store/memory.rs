@@ -22,6 +22,7 @@ impl Store {
         self.budget.set_bytes_max(bytes_max);
         self.compaction.set_memory(bytes_max);
         self.index.changes_mut().set_bytes_max((bytes_max / CHANGE_LOG_SHARE).min(CHANGE_LOG_BYTES_MAX));
+        self.index.fields_mut().set_bytes_max(self.budget.field_index_bytes_max());
     }
 
     /// True if the log has grown enough that another memory accounting pass is due.
@@ -51,6 +52,7 @@ impl Store {
             self.budget.account(self.usage(external_bytes, buffer_bytes), self.log.appended_bytes());
         }
 
+        self.index.fields_mut().set_bytes_max(self.budget.field_index_bytes_max());
         if self.steps.defragmenter.plan(&self.index, self.budget.is_nearly_short()) {
             self.is_idle = false;
         }
@@ -70,7 +72,11 @@ impl Store {
             lasting: index + self.checkpoints.dedup_log().bytes() + external_bytes,
             contexts: self.index.partitions().iter().map(Partition::causal_bytes).sum(),
             gaps: self.index.partitions().iter().filter_map(Partition::loaded).map(Trie::reclaimable_bytes).sum(),
-            buffers: self.log.buffer_bytes() + self.unsynced.bytes() + self.index.changes().bytes() + buffer_bytes,
+            buffers: self.log.buffer_bytes()
+                + self.unsynced.bytes()
+                + self.index.changes().bytes()
+                + self.index.fields().bytes()
+                + buffer_bytes,
             largest_partition: largest,
         }
     }

@@ -6,6 +6,7 @@ pub(super) mod collections;
 pub(super) mod eviction;
 pub(super) mod exchange;
 pub(super) mod expiry;
+mod fields;
 pub(super) mod hints;
 mod install;
 pub(super) mod jobs;

@@ -16,6 +16,7 @@ mod key_type;
 mod members;
 mod merge_patch;
 mod render;
+pub(crate) mod terms;
 #[cfg(test)]
 mod testing;
 #[cfg(test)]

@@ -1,6 +1,6 @@
 //! Assembles an entry's live versions into a value and a list of conflicts.
 
-mod candidates;
+pub(super) mod candidates;
 pub(super) mod outline;
 pub(super) mod winner;
 
@@ -369,7 +369,7 @@ fn distinct_paths<'a>(versions: &[&'a Version]) -> impl Iterator<Item = &'a Path
 }
 
 /// Decodes a set element from the last segment of its path.
-fn last_member(path: &Path) -> Bytes {
+pub(super) fn last_member(path: &Path) -> Bytes {
     element_member(&path.segments().last().unwrap_or_default())
 }
 
@@ -382,13 +382,13 @@ fn bytes_value(version: &Version) -> Value {
 }
 
 /// Bytes as they appear in JSON: in hex if they are not UTF-8.
-fn bytes_text(bytes: &[u8]) -> String {
+pub(super) fn bytes_text(bytes: &[u8]) -> String {
     match std::str::from_utf8(bytes) {
         Ok(text) => text.to_owned(),
         Err(_) => format!("{:x}", Bytes::copy_from_slice(bytes)),
     }
 }
 
-fn sum(amounts: &[&Version]) -> i128 {
+pub(super) fn sum(amounts: &[&Version]) -> i128 {
     amounts.iter().map(|version| i128::from(version.amount())).sum()
 }

@@ -11,6 +11,7 @@ pub(crate) mod forwarding;
 pub(super) mod fragment;
 pub(super) mod lock;
 pub(super) mod partial_fetch;
+pub(crate) mod query;
 pub(super) mod retired;
 pub(crate) mod rounds;
 pub(super) mod stream;
@@ -67,6 +68,10 @@ pub enum ExtensionKind {
     ChangesRequest = 47,
     /// Its result, on a client connection.
     ChangesReply = 48,
+    /// A request for a round of a query, on a client connection.
+    Query = 49,
+    /// Its result, on a client connection.
+    Queried = 50,
     /// A [`Control`] message, on a link.
     Control = 96,
     /// The sender's advertised HTTP and Redis addresses, on a link.
@@ -103,6 +108,8 @@ pub enum ExtensionKind {
     Slow = 113,
     /// A question, an answer or a notice of the change feed, on a link.
     Feed = 114,
+    /// A query for an owner, or its answer, on a link.
+    QueryRound = 115,
 }
 
 impl ExtensionKind {
@@ -124,6 +131,8 @@ impl ExtensionKind {
         Self::ReverseList,
         Self::ChangesRequest,
         Self::ChangesReply,
+        Self::Query,
+        Self::Queried,
         Self::Control,
         Self::HttpAddress,
         Self::TokenSync,
@@ -142,6 +151,7 @@ impl ExtensionKind {
         Self::WriteRefusal,
         Self::Slow,
         Self::Feed,
+        Self::QueryRound,
     ];
 
     fn body_bytes_max(self) -> usize {
@@ -150,8 +160,8 @@ impl ExtensionKind {
             Self::AccessReply | Self::TokenSync | Self::Heartbeat => MEMBERSHIP_BODY_BYTES_MAX,
             Self::Authenticate | Self::Authenticated | Self::AccessRequest | Self::Values | Self::Slow => CREDENTIAL_BODY_BYTES_MAX,
             Self::StreamData | Self::Fragment | Self::Batch => 0,
-            Self::BrowseRequest | Self::ReverseList | Self::ChangesRequest => REQUEST_FRAME_BYTES_MAX,
-            Self::BrowseReply | Self::ChangesReply | Self::Feed => FRAME_BYTES_MAX,
+            Self::BrowseRequest | Self::ReverseList | Self::ChangesRequest | Self::Query => REQUEST_FRAME_BYTES_MAX,
+            Self::BrowseReply | Self::ChangesReply | Self::Feed | Self::Queried | Self::QueryRound => FRAME_BYTES_MAX,
             Self::Transaction | Self::StreamRequest | Self::Channels | Self::Retired | Self::Folders => REQUEST_FRAME_BYTES_MAX,
             Self::TransactionReply | Self::StreamReply | Self::PartialFetch | Self::Lock => FRAME_BYTES_MAX,
             Self::Forwarding | Self::Rounds | Self::Writes | Self::WriteRefusal => FRAME_BYTES_MAX,

@@ -315,6 +315,8 @@ pub(super) fn one_of_each() -> Vec<Sample> {
                 scrub_rounds: 2,
                 scrubbed_bytes: 70_000,
                 scrub_damage: 1,
+                index_bytes: 0,
+                indexes: Vec::new(),
             },
             links: vec![LinkStatus { member: member(2), name: "stone-2".into(), address: "10.0.0.2:7400".into(), up: true }],
             exchanges: vec![ExchangeStatus {

@@ -12,15 +12,16 @@ use henge::unstable::wire::{
     BatchRecord, Frame, OpenBatch, Reassembly, WireError, decode_access_reply, decode_access_request, decode_admin_reply,
     decode_admin_request, decode_authenticate, decode_authenticated, decode_batch, decode_browse_reply, decode_browse_request,
     decode_channels, decode_control, decode_folders, decode_forwarding, decode_frontend_addresses, decode_heartbeat, decode_hello,
-    decode_lock, decode_message, decode_partial_fetch, decode_refusal, decode_refused, decode_reply, decode_request,
-    decode_retired, decode_reverse_list, decode_rounds, decode_slow, decode_stream_data, decode_stream_reply,
+    decode_lock, decode_message, decode_partial_fetch, decode_query_message, decode_refusal, decode_refused, decode_reply,
+    decode_request, decode_retired, decode_reverse_list, decode_rounds, decode_slow, decode_stream_data, decode_stream_reply,
     decode_stream_request, decode_token_sync, decode_transaction, decode_transaction_reply, decode_values, decode_writes,
     encode_access_reply, encode_access_request, encode_admin_reply, encode_admin_request, encode_authenticate,
     encode_authenticated, encode_browse_reply, encode_browse_request, encode_channels, encode_control, encode_folders,
     encode_forwarding, encode_fragment, encode_frontend_addresses, encode_heartbeat, encode_hello, encode_lock, encode_message,
-    encode_partial_fetch, encode_refusal, encode_refused, encode_reply, encode_request, encode_retired, encode_reverse_list,
-    encode_rounds, encode_slow, encode_stream_data, encode_stream_reply, encode_stream_request, encode_token_sync,
-    encode_transaction, encode_transaction_reply, encode_values, encode_writes, take_frame, take_stream_data_header,
+    encode_partial_fetch, encode_query_message, encode_refusal, encode_refused, encode_reply, encode_request, encode_retired,
+    encode_reverse_list, encode_rounds, encode_slow, encode_stream_data, encode_stream_reply, encode_stream_request,
+    encode_token_sync, encode_transaction, encode_transaction_reply, encode_values, encode_writes, take_frame,
+    take_stream_data_header,
 };
 use std::fmt::{Debug, Display};
 use std::ops::RangeInclusive;
@@ -95,6 +96,7 @@ pub(super) fn targets() -> Vec<Target> {
         body("write-refusals", || frames_of_kinds(112..=112), check_refusal, list_memory_max),
         body("slow-notices", || frames_of_kinds(113..=113), check_slow, list_memory_max),
         body("changes", || [47..=48, 114..=114].map(frames_of_kinds).concat(), check_changes, result_memory_max),
+        body("queries", || [49..=50, 115..=115].map(frames_of_kinds).concat(), check_query, result_memory_max),
         body("locks", || frames_of_kinds(101..=101), check_lock, list_memory_max),
         body("heartbeats", || frames_of_kinds(102..=102), check_heartbeat, list_memory_max),
         Target {
@@ -407,6 +409,14 @@ fn check_changes(input: &[u8], probe: &mut Probe) -> Result<Outcome, String> {
         Some(47) => check_frame(input, probe, changes::decode_changes_request, changes::encode_changes_request),
         Some(48) => check_frame(input, probe, changes::decode_changes_reply, changes::encode_changes_reply),
         _ => check_frame(input, probe, changes::decode_feed, |_, message, out: &mut BytesMut| changes::encode_feed(message, out)),
+    }
+}
+
+fn check_query(input: &[u8], probe: &mut Probe) -> Result<Outcome, String> {
+    match input.get(4) {
+        Some(49) => check_request(input, probe),
+        Some(50) => check_reply(input, probe),
+        _ => check_frame(input, probe, decode_query_message, |_, message, out: &mut BytesMut| encode_query_message(message, out)),
     }
 }
 

@@ -13,7 +13,7 @@ use crate::scenarios::{
     shared_rounds, sites, transactions, upgrades,
 };
 use crate::scenarios::{
-    appends, changes, field_ttls, functions, inquiries, journal_damage, lost_locks, peeks, ranges, slow, tracking, values,
+    appends, changes, field_ttls, functions, inquiries, journal_damage, lost_locks, peeks, queries, ranges, slow, tracking, values,
 };
 use henge::unstable::broken::Rule;
 
@@ -758,7 +758,36 @@ pub const DIRECTED: &[Directed] = &[
         run: ranges::filter_meets_divergent_replicas,
         detects: &[Rule::FilterAtOneReplica, Rule::FilterIgnoresSiblings],
     },
-    Directed { name: "orders equal the model", run: ranges::orders_equal_the_model, detects: &[Rule::OrderKeepsFirstKeys] },
+    Directed { name: "orders equal the model", run: ranges::orders_equal_the_model, detects: &[Rule::MovedKeyKeepsPlace] },
+    Directed {
+        name: "only the merge matches a query",
+        run: queries::only_the_merge_matches,
+        detects: &[
+            Rule::OwnersTestAllConditions,
+            Rule::QueryAsksOneOwner,
+            Rule::LoneSightingTrusted,
+            Rule::QueryIgnoresHashes,
+            Rule::CounterIndexedBySum,
+            Rule::CountersOrderedBySum,
+            Rule::OrderKeepsFirstKeys,
+        ],
+    },
+    Directed {
+        name: "the terms of an index do not decide",
+        run: queries::terms_do_not_decide,
+        detects: &[Rule::SetPositionIndexed, Rule::CutTermTrusted, Rule::OneSiblingIndexed, Rule::VerdictOutlivesExpiry],
+    },
+    Directed {
+        name: "a query meets an owner that is behind",
+        run: queries::an_owner_is_behind,
+        detects: &[Rule::AnyFingerprintSame, Rule::QueryPassesShortListing],
+    },
+    Directed {
+        name: "a write follows a listing",
+        run: queries::a_write_follows_the_listing,
+        detects: &[Rule::QueryReturnsOwnValue],
+    },
+    Directed { name: "an index is unfinished", run: queries::an_index_is_unfinished, detects: &[Rule::IndexTrustedUnproven] },
     Directed { name: "acknowledgements arrive late", run: duplicates::acks_arrive_late, detects: &[Rule::LateAcksIgnored] },
     Directed { name: "scans equal the model", run: ranges::scans_equal_the_model, detects: &[Rule::RangeSkipsUnreadKeys] },
     Directed {

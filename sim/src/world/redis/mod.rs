@@ -1,6 +1,6 @@
 //! The Redis workload, which runs the real commands of `henge`'s operations layer as tasks in the simulated peers.
-//! Some of its clients also use the layer's compare-and-swap, patches, scans, increments, renewals, range operations and
-//! copies of a partition.
+//! Some of its clients also use the layer's compare-and-swap, patches, scans, increments, renewals, range operations,
+//! queries and copies of a partition.
 
 mod additions;
 mod atomic;
@@ -14,6 +14,7 @@ mod idioms;
 mod inquiries;
 pub(crate) mod native;
 mod numbers;
+mod queries;
 mod races;
 pub(crate) mod ranges;
 mod sessions;
@@ -103,6 +104,7 @@ enum Role {
     Regrouping,
     /// Copies that group's partition, as a backup does.
     Copying,
+    Querying,
 }
 
 fn violation(key: &str, result: Result<(), String>) -> Option<Violation> {
@@ -137,6 +139,7 @@ impl World {
             (Role::Ranging, u64::from(self.plan.has_native_values && plan.adding_clients > 0)),
             (Role::Regrouping, if has_copies { 2 } else { 0 }),
             (Role::Copying, u64::from(has_copies)),
+            (Role::Querying, u64::from(self.plan.has_native_values && plan.adding_clients > 0)),
         ];
         for role in counts.into_iter().flat_map(|(role, count)| (0..count).map(move |_| role)) {
             if let Some(injection) = self.schedule.next_injection(Kind::Client) {
@@ -161,7 +164,7 @@ impl World {
             Role::Atomic | Role::Adding | Role::Idioms | Role::Incrementing | Role::Renewing => {
                 plan.period - self.time % plan.period + rng.log_uniform(1, JITTER_MAX)
             }
-            Role::Ranging | Role::Copying => rng.log_uniform(plan.period, 4 * plan.period),
+            Role::Ranging | Role::Copying | Role::Querying => rng.log_uniform(plan.period, 4 * plan.period),
             Role::Regrouping => rng.log_uniform(PAUSE_MIN, 2 * plan.period),
             Role::Expiry => rng.log_uniform(PAUSE_MIN, 3 * plan.period),
             Role::Channels => rng.log_uniform(PAUSE_MIN, 2 * plan.period),
@@ -199,6 +202,7 @@ impl World {
             Role::Incrementing => self.start_increment(node, rng, on_end),
             Role::Renewing => self.start_renewal(node, rng, on_end),
             Role::Ranging => self.start_tenant(node, rng, on_end),
+            Role::Querying => self.start_queries(node, rng, on_end),
             Role::Regrouping => self.start_regrouping(node, rng, on_end),
             Role::Copying => self.start_copy(node, rng, on_end),
         }

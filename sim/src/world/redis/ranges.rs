@@ -124,7 +124,10 @@ pub(crate) async fn entries_of(frontend: &Frontend, range: Range) -> Result<Vec<
     let mut entries = Vec::new();
     let mut walk = Walk::of(range.scan.clone());
     while let Some(page) = walk.entries(frontend, &range).await? {
-        entries.extend(page.into_iter().map(|Match { key, found, .. }| (String::from_utf8_lossy(&key).into_owned(), found.value)));
+        entries.extend(
+            page.into_iter()
+                .map(|Match { key, found, .. }| (String::from_utf8_lossy(&key).into_owned(), found.and_then(|it| it.value))),
+        );
     }
     Ok(entries)
 }

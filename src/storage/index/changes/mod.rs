@@ -10,10 +10,10 @@ mod view;
 
 pub use view::KeyBudget;
 
-use super::contexts::shared_prefix_len;
+use super::prefixes::for_each_covering;
 use crate::limits::CHANGES_WAIT_MS_MAX;
 use crate::message::changes::{PartitionQuestion, Question, ReplicaView, Subject};
-use crate::message::{is_internal_key, prefix_covers};
+use crate::message::is_internal_key;
 use crate::ring::{MemberId, PartitionId};
 use crate::storage::trie::Trie;
 use bytes::Bytes;
@@ -21,7 +21,6 @@ use queue::{KeyChange, Queue};
 use queues::Queues;
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
-use std::ops::Bound;
 
 /// The memory of a log apart from its subject and its queues (bytes).
 const LOG_BYTES: usize = 224;
@@ -154,21 +153,7 @@ impl ChangeLogs {
         if let Some(log) = of_prefixes.get_mut(Subject::AllDatabases.as_bytes()) {
             push(log, &|| Subject::AllDatabases);
         }
-
-        // The greatest name up to `rest` is its longest prefix, or else shows how much shorter that must be.
-        let mut rest = Some(key);
-        while let Some(upper) = rest
-            && let Some((name, log)) = of_prefixes.range_mut::<[u8], _>((Bound::Unbounded, Bound::Included(upper))).next_back()
-        {
-            if upper.starts_with(name) {
-                if prefix_covers(name, key) {
-                    push(log, &|| Subject::Prefix(name.clone()));
-                }
-                rest = name.len().checked_sub(1).map(|length| &key[..length]);
-            } else {
-                rest = Some(&key[..shared_prefix_len(name, upper)]);
-            }
-        }
+        for_each_covering(of_prefixes, key, |name, log| push(log, &|| Subject::Prefix(name.clone())));
 
         if self.bytes() > self.bytes_max {
             self.shrink_longest_logs();

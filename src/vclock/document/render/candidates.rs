@@ -6,16 +6,16 @@ use smallvec::SmallVec;
 use std::collections::BTreeMap;
 
 /// A candidate value for a path. Multiple candidates are siblings.
-pub(super) struct Candidate<'a> {
+pub(in crate::vclock::document) struct Candidate<'a> {
     pub shape: Shape,
     /// Non-empty, in (path, dot) order.
     pub versions: SmallVec<&'a Version, 2>,
 }
 
-pub(super) type Candidates<'a> = SmallVec<Candidate<'a>, 1>;
+pub(in crate::vclock::document) type Candidates<'a> = SmallVec<Candidate<'a>, 1>;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Shape {
+pub(in crate::vclock::document) enum Shape {
     /// Versions of equal kind and value.
     Leaf,
     /// Counter increments.
@@ -47,7 +47,7 @@ impl Candidate<'_> {
 }
 
 /// Groups a subtree's versions into candidates, ordered by lowest dot. `depth` is the encoded length of the subtree's path.
-pub(super) fn candidates<'a>(versions: &[&'a Version], depth: usize) -> Candidates<'a> {
+pub(in crate::vclock::document) fn candidates<'a>(versions: &[&'a Version], depth: usize) -> Candidates<'a> {
     let mut candidates = Candidates::new();
     for version in versions {
         let below = &version.path.as_bytes()[depth..];

@@ -1,11 +1,12 @@
 //! Compares JSON numbers exactly. As floats, two ids of 64 bits could be equal.
 
+use super::Rank;
 use crate::limits::ORDERED_BYTES_MAX;
 use std::cmp::Ordering;
 
 /// The number 0.`digits` × 10^`exponent`, with a sign.
 #[derive(Clone, PartialEq, Debug)]
-pub(super) struct Number {
+pub(crate) struct Number {
     /// How it compares with zero.
     sign: Ordering,
     exponent: i128,
@@ -35,14 +36,27 @@ impl Number {
         self.sign.cmp(&other.sign).then(if self.sign == Ordering::Less { magnitude.reverse() } else { magnitude })
     }
 
-    /// Bytes that sort as the numbers do, and that begin no other number's.
-    pub fn sortable_bytes(&self) -> Vec<u8> {
-        let biased_exponent = (self.exponent.cast_unsigned() ^ (1 << 127)).to_be_bytes();
-        let magnitude = biased_exponent.into_iter().chain(self.digits.bytes().take(ORDERED_BYTES_MAX)).chain([0]);
-        match self.sign {
-            Ordering::Less => [0].into_iter().chain(magnitude.map(|byte| !byte)).collect(),
-            Ordering::Equal => vec![1],
-            Ordering::Greater => [2].into_iter().chain(magnitude).collect(),
+    /// Its rank, its exponent and its pairs of digits, in bytes that sort as the numbers do.
+    pub fn term(&self) -> Vec<u8> {
+        let rank = match self.sign {
+            Ordering::Less => Rank::Negative,
+            Ordering::Equal => return vec![Rank::Zero as u8],
+            Ordering::Greater => Rank::Positive,
+        };
+
+        // The first and the last value of the exponent's byte announce a long one.
+        let short_exponent = (self.exponent + 128).clamp(0, 255) as u8;
+        let mut term = vec![rank as u8, short_exponent];
+        if matches!(short_exponent, 0 | 255) {
+            term.extend((self.exponent.cast_unsigned() ^ (1 << 127)).to_be_bytes());
         }
+
+        // This leaves 0 for the end.
+        let pair = |digits: &[u8]| 1 + 10 * (digits[0] - b'0') + digits.get(1).map_or(0, |second| second - b'0');
+        term.extend(self.digits.as_bytes().chunks(2).take(ORDERED_BYTES_MAX).map(pair).chain([0]));
+        if rank == Rank::Negative {
+            term[1..].iter_mut().for_each(|byte| *byte = !*byte);
+        }
+        term
     }
 }

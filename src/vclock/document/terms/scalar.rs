@@ -1,24 +1,16 @@
 //! The JSON values that can be compared and ordered.
 
+use super::Rank;
 use super::number::Number;
 use crate::limits::ORDERED_BYTES_MAX;
 use std::cmp::Ordering;
 
 #[derive(Clone, PartialEq, Debug)]
-pub(super) enum Scalar {
+pub(crate) enum Scalar {
     Null,
     Bool(bool),
     Number(Number),
     String(String),
-}
-
-/// The first byte of a term.
-enum Rank {
-    Null,
-    False,
-    True,
-    Number,
-    String,
 }
 
 impl Scalar {
@@ -41,12 +33,12 @@ impl Scalar {
         }
     }
 
-    /// Bytes that sort as null, false, true, the numbers and the strings do. No term begins with another, so a key can follow it.
+    /// Bytes that sort as null, false, true, the numbers and the strings do. A long value is [cut](super::is_cut).
     pub fn term(&self) -> Vec<u8> {
         match self {
             Scalar::Null => vec![Rank::Null as u8],
             Scalar::Bool(value) => vec![if *value { Rank::True } else { Rank::False } as u8],
-            Scalar::Number(number) => [vec![Rank::Number as u8], number.sortable_bytes()].concat(),
+            Scalar::Number(number) => number.term(),
             Scalar::String(text) => {
                 // UTF-8 has no byte 255, so this leaves 0 for the end.
                 let shifted = text.bytes().take(ORDERED_BYTES_MAX).map(|byte| byte + 1);
