@@ -17,7 +17,9 @@ use std::ops::Range;
 
 /// A key with a larger record is not read for an index, and so is listed by every condition (bytes).
 const INDEXED_RECORD_BYTES_MAX: usize = 4 << 20;
-/// A step takes its keys in this many portions, so that large records end it early.
+/// Up to this size, the indexes of one token share the read of a record. A larger one takes a step for each path (bytes).
+const SHARED_RECORD_BYTES_MAX: usize = 64 << 10;
+/// A step takes its keys in this many portions, each of which is prefetched together.
 const PORTIONS: usize = 16;
 
 impl Store {
@@ -145,10 +147,14 @@ impl Store {
             }
 
             let lookups = self.prefetch(keys.iter().map(|(partition, key)| Some((*partition, &key[..], true))));
-            for (key, lookup) in keys.into_iter().zip(lookups) {
+            let mut keys = keys.into_iter().zip(lookups);
+            while let Some((key, lookup)) = keys.next() {
                 *budget = budget.saturating_sub(self.read_cost(key.0, &key.1, lookup) / STEP_BYTES_PER_KEY);
                 if self.index_key(name, key.0, &key.1).is_err() {
                     self.index.fields_mut().add_cold_key(name, key);
+                }
+                if *budget == 0 {
+                    self.index.fields_mut().put_back(name, keys.by_ref().map(|(key, _)| key).collect());
                 }
             }
         }
@@ -158,8 +164,12 @@ impl Store {
     /// Brings the rows of a key up to date, in an index and in those that share its reads. Fails if its record is only on disk.
     pub(crate) fn index_key(&mut self, name: &IndexName, partition: PartitionId, key: &Bytes) -> Result<(), StoreError> {
         let slot = self.index.partition(partition).trie().get(key);
-        let paths = self.index.fields().stale_paths(name, key, slot.map_or(0, |slot| slot.hash));
-        let is_read = !paths.is_empty() && slot.is_some_and(|slot| location_of(slot).bytes_max() <= INDEXED_RECORD_BYTES_MAX);
+        let bytes = slot.map(|slot| location_of(slot).bytes_max());
+        let mut paths = self.index.fields().stale_paths(name, key, slot.map_or(0, |slot| slot.hash));
+        if bytes > Some(SHARED_RECORD_BYTES_MAX) {
+            paths.retain(|path| *path == name.path);
+        }
+        let is_read = !paths.is_empty() && bytes.is_some_and(|bytes| bytes <= INDEXED_RECORD_BYTES_MAX);
 
         let entry = match is_read.then(|| self.read_paths(partition, key, &paths)) {
             Some(Err(cold @ StoreError::Cold(_))) => return Err(cold),

@@ -43,6 +43,8 @@ pub(super) struct FieldIndex {
     /// The number of the next key in the log; `None` while the index is idle.
     pub next_change: Option<u64>,
     pub walk: Option<FieldWalk>,
+    /// Stale keys that the last step has left.
+    pub unread: Vec<StaleKey>,
     /// True while it waits for its turn.
     pub is_queued: bool,
     // These times are monotonic milliseconds.
@@ -96,6 +98,10 @@ impl Group {
     ) -> Vec<StaleKey> {
         let Some(index) = self.indexes.get_mut(path) else { return Vec::new() };
         let Some(next) = &mut index.next_change else { return Vec::new() };
+        if !index.unread.is_empty() {
+            *budget = budget.saturating_sub(READ_COST);
+            return std::mem::take(&mut index.unread);
+        }
         if *next < self.log.start {
             *next = self.log.start;
             index.walk.get_or_insert_with(|| FieldWalk::new(self.scope.clone()));
@@ -125,6 +131,7 @@ impl FieldIndex {
             token,
             next_change: None,
             walk: Some(FieldWalk::new(scope)),
+            unread: Vec::new(),
             is_queued: false,
             created_ms: now_ms,
             used_ms: now_ms,
@@ -138,6 +145,6 @@ impl FieldIndex {
     }
 
     pub fn has_work(&self, log: &KeyLog) -> bool {
-        self.next_change.is_some_and(|next| next < log.end() || self.walk.is_some())
+        self.next_change.is_some_and(|next| next < log.end() || self.walk.is_some() || !self.unread.is_empty())
     }
 }

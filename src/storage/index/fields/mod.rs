@@ -138,7 +138,7 @@ impl FieldIndexes {
     }
 
     fn create(&mut self, name: &IndexName, token: u64, scope: Range<u16>) -> bool {
-        if self.refusals.contains(name, self.now_ms) {
+        if self.refusals.contains(token, name, self.now_ms) {
             return false;
         }
 
@@ -146,7 +146,7 @@ impl FieldIndexes {
         let own = Vec::from_iter(indexes.filter(|(_, index)| index.token == token));
         if own.len() >= INDEXES_PER_PREFIX_MAX {
             let Some((path, _)) = own.into_iter().find(|(_, index)| !index.is_in_use(self.now_ms)) else {
-                self.refusals.add(name.clone(), self.now_ms);
+                self.refusals.add(token, name.clone(), self.now_ms);
                 return false;
             };
             self.remove(&IndexName { prefix: name.prefix.clone(), path: path.clone() });
@@ -246,6 +246,13 @@ impl FieldIndexes {
         let keys = group.next_stale_keys(&name.prefix, &name.path, all, may_walk, budget);
         self.bytes += group.log.bytes;
         keys
+    }
+
+    /// Gives back keys from [`FieldIndexes::next_stale_keys`] for which the budget did not last.
+    pub(in crate::storage) fn put_back(&mut self, name: &IndexName, keys: Vec<StaleKey>) {
+        if let Some(index) = self.groups.get_mut(&name.prefix).and_then(|group| group.indexes.get_mut(&name.path)) {
+            index.unread = keys;
+        }
     }
 
     /// The paths whose rows of a key lack this hash, among the indexes that have the prefix and token of one. They share its read.

@@ -1,10 +1,11 @@
 //! Keeps the indexes within their memory, and shares it among the tokens.
 
-use super::group::FieldIndex;
+use super::group::{FieldIndex, Group};
 use super::{FieldIndexes, IndexName};
 use crate::message::IndexStatus;
+use crate::vclock::Path;
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, BinaryHeap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, BinaryHeap, VecDeque};
 
 /// An index is *in use* for this long after a query. One that had to go all the same is then refused for as long (milliseconds).
 const IN_USE_MS: u64 = 600_000;
@@ -14,31 +15,48 @@ const IDLE_MS: u64 = 3_600_000;
 const SWEEP_MS: u64 = 60_000;
 /// Making room frees at least 1/n of the limit, which pays for its pass over all indexes.
 const FREED_SHARE: usize = 32;
-/// Beyond this many refusals, the oldest is forgotten.
+/// Beyond this many refusals for one token, its oldest is forgotten.
 const REFUSALS_MAX: usize = 256;
 /// A refusal is logged unless it follows another within this time (milliseconds).
 const LOG_PAUSE_MS: u64 = 1_000;
 /// The number of indexes that the status shows.
 const REPORTED_MAX: usize = 5;
 
-/// The indexes that found no room, oldest first. Each has the time at which it may try again (monotonic milliseconds).
+/// The indexes that found no room. Times are monotonic milliseconds.
 #[derive(Debug, Default)]
-pub(super) struct Refusals(VecDeque<(IndexName, u64)>);
+pub(super) struct Refusals {
+    /// Oldest first, each with the time of its refusal. Another token may still create the index.
+    by_token: BTreeMap<u64, VecDeque<(IndexName, u64)>>,
+    last_ms: Option<u64>,
+}
+
+/// The indexes in use that one token has created.
+#[derive(Default)]
+struct Holding<'a> {
+    bytes: usize,
+    paths: BTreeSet<&'a Path>,
+    /// Each with the time of its creation, and its memory.
+    indexes: BinaryHeap<(u64, usize, IndexName)>,
+}
 
 impl Refusals {
-    pub fn add(&mut self, name: IndexName, now_ms: u64) {
+    pub fn add(&mut self, token: u64, name: IndexName, now_ms: u64) {
         // A client can cause any number of refusals.
-        if self.0.back().is_none_or(|(_, until_ms)| now_ms + IN_USE_MS >= until_ms + LOG_PAUSE_MS) {
+        if self.last_ms.replace(now_ms).is_none_or(|last_ms| now_ms >= last_ms + LOG_PAUSE_MS) {
             tracing::warn!(prefix = ?name.prefix, path = ?name.path, "an index is refused for lack of room");
+            self.by_token.retain(|_, refused| refused.back().is_some_and(|(_, at_ms)| now_ms < at_ms + IN_USE_MS));
         }
-        if self.0.len() == REFUSALS_MAX {
-            self.0.pop_front();
+
+        let refused = self.by_token.entry(token).or_default();
+        if refused.len() == REFUSALS_MAX {
+            refused.pop_front();
         }
-        self.0.push_back((name, now_ms + IN_USE_MS));
+        // The prefix may be a slice of a large frame.
+        refused.push_back((IndexName { prefix: name.prefix.to_vec().into(), ..name }, now_ms));
     }
 
-    pub fn contains(&self, name: &IndexName, now_ms: u64) -> bool {
-        self.0.iter().any(|(refused, until_ms)| now_ms < *until_ms && refused == name)
+    pub fn contains(&self, token: u64, name: &IndexName, now_ms: u64) -> bool {
+        self.by_token.get(&token).into_iter().flatten().any(|(refused, at_ms)| now_ms < at_ms + IN_USE_MS && refused == name)
     }
 }
 
@@ -55,40 +73,47 @@ impl FieldIndexes {
         self.make_room();
     }
 
-    /// Drops the indexes that are not in use, oldest first. Then the token with the most memory loses its newest, which is refused.
+    /// Drops the indexes that are not in use, oldest first. Then the *heaviest* token loses its newest, which is refused.
     /// So a new index never displaces an older one of its token, and a token that has little loses none.
+    ///
+    /// A token weighs its memory times the number of its paths. One that tries path after path thus soon outweighs an application.
     pub(in crate::storage) fn make_room(&mut self) {
         if self.bytes <= self.bytes_max {
             return;
         }
 
         let mut unused = Vec::new();
-        let mut by_token: BTreeMap<u64, (usize, BinaryHeap<_>)> = BTreeMap::new();
-        for (name, index) in self.all() {
-            let bytes = index.bytes(&name.prefix, &name.path);
-            if index.is_in_use(self.now_ms) {
-                let (total, newest) = by_token.entry(index.token).or_default();
-                *total += bytes;
-                newest.push((index.created_ms, bytes, name));
-            } else {
-                unused.push((Reverse(index.used_ms), name));
+        let mut holdings: BTreeMap<u64, Holding<'_>> = BTreeMap::new();
+        for (prefix, Group { indexes, log, .. }) in &self.groups {
+            for (path, index) in indexes {
+                let name = IndexName { prefix: prefix.clone(), path: path.clone() };
+                if index.is_in_use(self.now_ms) {
+                    let bytes = index.bytes(prefix, path) + log.bytes / indexes.len();
+                    let holding = holdings.entry(index.token).or_default();
+                    holding.bytes += bytes;
+                    holding.paths.insert(path);
+                    holding.indexes.push((index.created_ms, bytes, name));
+                } else {
+                    unused.push((Reverse(index.used_ms), name));
+                }
             }
         }
         unused.sort_unstable();
-        let mut largest = BinaryHeap::from_iter(by_token.into_values().map(|(total, newest)| (total, newest.into_sorted_vec())));
+        let weigh =
+            |(token, Holding { bytes, paths, indexes })| (bytes * paths.len(), paths.len(), token, indexes.into_sorted_vec());
+        let mut heaviest = BinaryHeap::from_iter(holdings.into_iter().map(weigh));
 
         let target = self.bytes_max - self.bytes_max / FREED_SHARE;
         while self.bytes > target {
             if let Some((_, name)) = unused.pop() {
                 self.remove(&name);
-            } else if let Some((total, mut newest)) = largest.pop()
-                && let Some((_, bytes, name)) = newest.pop()
-            {
+                continue;
+            }
+            let Some((weight, paths, token, mut indexes)) = heaviest.pop() else { break };
+            if let Some((_, bytes, name)) = indexes.pop() {
                 self.remove(&name);
-                self.refusals.add(name, self.now_ms);
-                largest.push((total - bytes, newest));
-            } else {
-                break;
+                self.refusals.add(token, name, self.now_ms);
+                heaviest.push((weight - bytes * paths, paths, token, indexes));
             }
         }
 
@@ -146,6 +171,6 @@ impl FieldIndexes {
 
     /// True while some index is refused.
     pub fn has_refusal(&self, now_ms: u64) -> bool {
-        self.refusals.0.back().is_some_and(|(_, until_ms)| now_ms < *until_ms)
+        self.refusals.last_ms.is_some_and(|last_ms| now_ms < last_ms + IN_USE_MS)
     }
 }

@@ -1,4 +1,4 @@
-use crate::limits::{INDEXES_PER_PREFIX_MAX, QUERY_KEYS_MAX};
+use crate::limits::{INDEXES_PER_PREFIX_MAX, QUERY_KEYS_MAX, STEP_BYTES_PER_KEY};
 use crate::message::folders::Direction;
 use crate::message::query::{FieldTest, IndexState, Lead, OwnerListing, Position, QueryAnswer, QueryAsk, Search, Verdict};
 use crate::message::{INTERNAL_PREFIX, OperationId};
@@ -16,7 +16,7 @@ fn key(number: u32) -> Bytes {
 }
 
 /// Makes `{"x": value}` the value of a key.
-fn put(harness: &mut Harness, key: Bytes, value: u32) {
+fn put(harness: &mut Harness, key: Bytes, value: impl ToString) {
     let partition = PartitionId(u16::from(key[key.len() - 1] % 4));
     let version = Version {
         dot: harness.store.issue_dots(partition, 1),
@@ -201,5 +201,42 @@ fn a_token_has_a_limited_number_of_indexes_on_one_prefix() {
     let states =
         Vec::from_iter((0..=INDEXES_PER_PREFIX_MAX).map(|number| state(&mut harness, &between(&format!("p{number}"), 3, 4))));
     assert_eq!(states.iter().position(|state| *state == IndexState::Refused), Some(INDEXES_PER_PREFIX_MAX));
-    assert_eq!(state(&mut harness, &Search { token: 2, ..between("x", 3, 4) }), IndexState::Ready);
+    let refused = between(&format!("p{INDEXES_PER_PREFIX_MAX}"), 3, 4);
+    assert_eq!(state(&mut harness, &Search { token: 2, ..refused }), IndexState::Ready);
+}
+
+#[test]
+fn small_indexes_of_many_paths_or_long_logs_do_not_displace_the_large_index_of_another_token() {
+    let long_key = |number: u32| Bytes::from(format!("q:{}{number}", "k".repeat(1_000)));
+    for has_many_paths in [true, false] {
+        let mut harness = with_keys(4_000);
+        let large = Search { token: 2, ..between("x", 3, 4) };
+        settled(&mut harness, &large);
+        let bytes = harness.store.field_indexes().bytes();
+        harness.store.field_indexes_mut().set_bytes_max(bytes + bytes / 2);
+
+        for number in 0..if has_many_paths { 60 } else { 1 } {
+            settled(&mut harness, &Search { prefix: "q:".into(), ..between(&format!("path{number}"), 3, 4) });
+        }
+        if !has_many_paths {
+            (0..1_000).for_each(|number| put(&mut harness, long_key(number % 4), number));
+            harness.store.field_indexes_mut().make_room();
+        }
+        assert!(harness.store.field_indexes().has_refusal(harness.ms));
+        assert_eq!(state(&mut harness, &large), IndexState::Ready);
+    }
+}
+
+#[test]
+fn each_large_record_takes_a_step_of_its_own() {
+    let mut harness = with_keys(1);
+    let search = between("x", 3, 4);
+    settled(&mut harness, &search);
+    let text = format!("\"{}\"", "t".repeat(harness.store.steps.keys * STEP_BYTES_PER_KEY));
+    (1..5).for_each(|number| put(&mut harness, key(number), &text));
+    put(&mut harness, key(5), 3);
+
+    assert!(ask(&mut harness, &search).is_none());
+    assert_eq!(finish_steps(&mut harness), 4);
+    assert_eq!(matches(&mut harness, search), [key(5)]);
 }

@@ -7,7 +7,7 @@ use crate::vclock::document::render::candidates::{Candidate, Shape, candidates};
 use crate::vclock::document::render::{bytes_text, last_member, sum};
 use crate::vclock::{Entry, Kind, Path, Selection};
 
-/// A field with more terms has only [`Rank::Unknown`].
+/// A field with more terms, or a collection with as many members, has [`Rank::Unknown`] instead.
 const TERMS_MAX: usize = 1_000;
 
 /// The terms of every sibling, expired or not. A merge invents no version, so each term of a merged document is one that some
@@ -80,6 +80,7 @@ impl FieldTerms {
                 mutant!(CounterIndexedBySum, return);
                 self.add_rank(Rank::Unknown);
             }
+            (Shape::Set, _) if value.versions.len() >= TERMS_MAX => self.add_unknown(),
             (Shape::Set, _) => {
                 self.add_rank(Rank::Array);
                 for member in value.versions.iter().map(|element| last_member(&element.path)) {
@@ -94,7 +95,7 @@ impl FieldTerms {
         match str::from_utf8(json).ok().and_then(Scalar::of) {
             Some(scalar) => self.terms.push(scalar.term()),
             None if json.starts_with(b"{") => self.add_rank(Rank::Object),
-            None if let Some(elements) = json_text::elements(json) => {
+            None if let Some(elements) = json_text::elements(json).filter(|elements| elements.len() < TERMS_MAX) => {
                 self.add_rank(Rank::Array);
                 self.terms.extend(elements.into_iter().filter_map(Scalar::of).map(|member| member_term(&member.term())));
             }
