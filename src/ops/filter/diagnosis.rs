@@ -12,6 +12,8 @@ use crate::vclock::{Path, json_text};
 pub(crate) struct Diagnosis {
     /// The number of values that have been read.
     pub examined: usize,
+    /// True once a key has matched, which leaves nothing to explain.
+    pub has_match: bool,
     /// The number of keys in the indexes that have been consulted.
     indexed: u64,
     /// The best finding for each condition. Empty before the first value.
@@ -73,6 +75,7 @@ impl Diagnosis {
     /// Adds the diagnosis of another page of the same scan.
     pub fn merge(&mut self, other: Diagnosis) {
         self.examined += other.examined;
+        self.has_match |= other.has_match;
         self.indexed = self.indexed.max(other.indexed);
         self.findings.resize(self.findings.len().max(other.findings.len()), Finding::Bytes);
         for (best, finding) in self.findings.iter_mut().zip(other.findings) {
@@ -102,7 +105,8 @@ impl Diagnosis {
         let caveat = if has_more { ". The scan has not ended, and later values may differ" } else { "" };
         let is_typed = matches!(finding, Finding::OtherType(_) | Finding::OtherMembers(_));
         let examined = if is_typed { self.indexed.max(self.examined as u64) } else { self.examined as u64 };
-        (examined > 0).then(|| format!("none of the values that were examined ({examined}) {explanation}{caveat}"))
+        (examined > 0 && !self.has_match)
+            .then(|| format!("none of the values that were examined ({examined}) {explanation}{caveat}"))
     }
 }
 

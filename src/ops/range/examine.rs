@@ -50,6 +50,7 @@ impl Progress {
 
     fn add(&mut self, Decided { bytes, matched }: Decided) {
         self.kept_bytes += matched.as_ref().map_or(0, Match::bytes);
+        self.page.effort.diagnosis.has_match |= matched.is_some();
         self.page.matches.extend(matched);
         if let Some(bytes) = bytes {
             self.page.effort.diagnosis.examined += 1;

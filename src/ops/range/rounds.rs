@@ -47,6 +47,12 @@ impl Range {
         }
         candidates.truncate(candidates.partition_point(|candidate| self.scan.is_before_end(&candidate.position.key)));
         end.take_if(|end| !self.scan.is_before_end(&end.key));
+        if !self.read.session.is_empty() {
+            // Only a read can wait for the versions of a session.
+            for candidate in &mut candidates {
+                (candidate.found, candidate.is_match) = (None, self.filter.is_empty());
+            }
+        }
 
         let effort = &mut progress.page.effort;
         effort.listed += u64::from(listed);

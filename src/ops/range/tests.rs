@@ -1,6 +1,6 @@
 use super::*;
 use crate::message::query::{Candidate, IndexReport, Lead, Queried, Statistics};
-use crate::message::{Reply, Request};
+use crate::message::{Reply, Request, Value};
 use crate::ops::testing::{MockBackend, backend, found, listed, run};
 use crate::vclock::Path;
 
@@ -85,4 +85,29 @@ fn an_order_that_runs_out_of_time_without_its_index_names_the_memory() {
 
     let failure = run(range_of(&[], Some("y")).page(&backend)).unwrap_err();
     assert!(failure.kind == FailureKind::BadRequest && failure.message.contains("--memory"), "{failure:?}");
+}
+
+fn sure_match(found: Option<Found>) -> Queried {
+    let candidate = Candidate { position: Position::of_key("k".into()), is_match: true, found: found.map(Box::new) };
+    Queried { candidates: vec![candidate], ..Queried::default() }
+}
+
+#[test]
+fn a_session_reads_each_value_itself() {
+    let backend = answering([sure_match(Some(found(r#"{"x":1}"#, 0)))]);
+    backend.replies.borrow_mut().extend([Reply::Found(found(r#"{"x":2}"#, 0))]);
+    let mut range = range_of(&["x=1"], None);
+    range.read.session = "context".into();
+    assert!(run(range.page(&backend)).unwrap().matches.is_empty());
+}
+
+#[test]
+fn a_page_with_a_match_has_no_note() {
+    let mut round = sure_match(Some(found("{}", 0)));
+    let bytes = Found { value: Some(Value::Bytes("text".into())), ..found("{}", 0) };
+    round.candidates.push(Candidate { position: Position::of_key("l".into()), is_match: false, found: Some(Box::new(bytes)) });
+
+    let range = range_of(&["deleted missing"], None);
+    let page = run(range.page(&answering([round]))).unwrap();
+    assert_eq!((page.matches.len(), page.effort.diagnosis.note(&range.filter, false)), (1, None));
 }
