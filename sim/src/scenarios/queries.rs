@@ -109,7 +109,8 @@ pub(super) fn only_the_merge_matches(seed: u64, print_trace: bool) -> Vec<Violat
     run.write(&[1], "c", patch(r#"{"y":2}"#));
     run.expect(query("c", &["x missing"]), &["c"]);
 
-    for (key, amounts) in [("d", [1, 2]), ("e1", [4, 1]), ("e2", [2, 2]), ("e3", [1, 2])] {
+    // A negative sum precedes its parts, so an order would have passed it by the time that a read merges them.
+    for (key, amounts) in [("d", [1, 2]), ("e1", [-1, -2]), ("e2", [-2, -2]), ("e3", [-4, -1])] {
         run.write(&[0], key, increment(amounts[0]));
         run.write(&[1], key, increment(amounts[1]));
     }

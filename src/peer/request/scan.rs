@@ -186,7 +186,7 @@ pub(super) fn send_to_owner(cx: &mut Cx<'_>, member: MemberId, message: PeerMess
 
 /// The owners that list the keys with a prefix.
 pub(super) fn choose_owners(cx: &Cx<'_>, prefix: &[u8], r: Quorum) -> Result<Owners, Failure> {
-    let cluster = &*cx.cluster;
+    let cluster = cx.cluster;
     let Some(placement) = cluster.placement() else { return Err(not_formed(cluster)) };
     let partitions = placement.partitions_with(prefix);
     let r = read_quorum(cluster.route(PartitionId(partitions.start)), r)?;
