@@ -2,8 +2,6 @@
 
 mod diagnosis;
 mod field;
-#[cfg(test)]
-mod index_tests;
 mod parse;
 mod projection;
 mod ranges;

@@ -1,3 +1,5 @@
+mod terms;
+
 use super::*;
 use crate::message::{Conflict, Members};
 use crate::ops::testing::found;
