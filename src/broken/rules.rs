@@ -1037,6 +1037,8 @@ rules! {
     TurnsQueueTwice("turns_queue_twice", "peer", Gate),
     /// A record of several entries that has waited for the lock, and found the head moved, waits for it again.
     LongRecordQueuesTwice("long_record_queues_twice", "ops", Gate),
+    /// A short batch that has lost in its turn waits for the lock again.
+    LostTurnQueuesAgain("lost_turn_queues_again", "ops", Gate),
     /// A compactor takes part in every round of a slow partition.
     CompactorNeverGivesWay("compactor_never_gives_way", "ops", Gate),
     /// A proposer does not sync what it has read once one other replica has the same.

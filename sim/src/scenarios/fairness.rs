@@ -151,6 +151,21 @@ pub(super) fn turns_without_notices(seed: u64, print_trace: bool) -> Vec<Violati
     finish(world)
 }
 
+/// Peer c gets the lock at once, and so does not peek. Another command of b begins to wait while its script runs in vain.
+pub(super) fn turn_on_a_stale_copy(seed: u64, print_trace: bool) -> Vec<Violation> {
+    let (mut world, [_, b, c]) = start_owners(seed, print_trace, Port::Serial);
+    lose_a_race(&mut world, c, b);
+    expect_increment(&mut world, Port::Serial, b, FAILOVER);
+    let script = send(&mut world, Port::Serial, c, long_increment(KEY, 0, SECOND / 3));
+    wait(&mut world, MOMENT);
+    let later = send(&mut world, Port::Serial, b, format!("INCR {KEY}"));
+
+    let replies = [script, later].map(|reply| world.join(reply));
+    let is_in_order = replies == [5, 6].map(|count| Some(Response::Integer(count)));
+    expect(&mut world, "fairness", is_in_order, &format!("the script has lost its turn: {replies:?}"));
+    finish(world)
+}
+
 /// Two peers take long turns. The third has been idle, so it runs its command without the lock.
 fn join_turns(seed: u64, print_trace: bool, command: String) -> Vec<Violation> {
     let (mut world, mut peers) = start_owners(seed, print_trace, Port::Serial);

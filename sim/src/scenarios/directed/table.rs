@@ -61,6 +61,7 @@ pub const DIRECTED: &[Directed] = &[
         detects: &[Rule::ContentionForgotten, Rule::WorkingHolderPassedOver],
     },
     Directed { name: "writers get no notices", run: fairness::turns_without_notices, detects: &[Rule::MissedEntryForgotten] },
+    Directed { name: "a turn begins on a stale copy", run: fairness::turn_on_a_stale_copy, detects: &[Rule::LostTurnQueuesAgain] },
     Directed { name: "a writer joins two that take turns", run: fairness::writer_joins_turns, detects: &[Rule::StaleAppendQueues] },
     Directed {
         name: "a long record joins two writers",

@@ -30,6 +30,8 @@ use std::time::Duration;
 
 /// The interval at which a round looks for a report that it waits for.
 const REPORT_POLL_INTERVAL: Duration = Duration::from_millis(20);
+/// A batch that has lost within this time runs once more in the same turn, instead of waiting for all other writers again.
+const SHORT_ATTEMPT: Duration = Duration::from_secs(1);
 
 #[derive(PartialEq)]
 enum Attempt {
@@ -61,12 +63,14 @@ impl<B: RedisBackend> Sequencer<'_, B> {
         let mut discarded_bytes = 0;
         let mut lost_at = None;
         let mut lock = None;
+        let mut has_lost_in_turn = false;
         for attempt in 0..RESP_EXEC_ATTEMPTS_MAX {
             if attempt > 0 || (self.contention.is_expected(self.env.runtime().monotonic()) && self.may_write()) {
                 lock = self.take_turn(lock, attempt, lost_at).await?;
                 is_current = false;
             }
 
+            let began = self.env.runtime().monotonic();
             let scope = if attempt > 0 || self.may_write() { Scope::WithUpkeep } else { Scope::Requests };
             let batch = self.run_current_batch(scope, is_current, &mut lock).await?;
             debug_assert_eq!(batch.base, self.copy.head(), "a batch must run again once the copy has advanced");
@@ -84,9 +88,12 @@ impl<B: RedisBackend> Sequencer<'_, B> {
             if result? == Attempt::Done {
                 return Ok(());
             }
+            // A lock that a long record has only just got serves the next attempt.
             if had_turn {
-                // A holder is not told when it loses the lock. But one that a long record has only just got serves the next attempt.
-                lock = None;
+                // The copy was stale, or the lock is gone, of which a holder is not told.
+                let is_short = unless_mutant!(LostTurnQueuesAgain, self.env.runtime().monotonic() < began + SHORT_ATTEMPT, false);
+                lock.take_if(|_| has_lost_in_turn || !is_short);
+                has_lost_in_turn = lock.is_some();
                 self.contention.on_missed_entry();
             }
             mutant!(LongRecordQueuesTwice, lock = None);
