@@ -16,7 +16,7 @@ const TICKET_MARK: &[u8] = b"@example.org";
 const PLACEHOLDER: &[u8] = b"############";
 /// Long enough to catch only hangs.
 const TIMEOUT: Duration = Duration::from_secs(120);
-/// What precedes the document in an `OP_MSG`, after its length: two ids, the opcode, the flags, and the kind of the section.
+/// The header of an `OP_MSG`, after its length: two ids, the opcode, the flags, and the kind of the section.
 const OP_MSG_HEADER_BYTES: usize = 17;
 
 type Result<T> = std::result::Result<T, Box<dyn std::error::Error>>;
@@ -182,7 +182,7 @@ impl Client<'_> {
     }
 }
 
-/// What follows the first occurrence of `pattern`.
+/// The bytes after the first occurrence of `pattern`.
 fn after<'a>(mut bytes: &'a [u8], pattern: &[u8]) -> Option<&'a [u8]> {
     // `skip_until` compares a word at a time, unlike a search of `windows`.
     while bytes.skip_until(pattern[0]).ok()? > 0 {

@@ -128,7 +128,7 @@ pub(crate) enum Verdict {
     Unsure,
 }
 
-/// What a client needs to plan the next round.
+/// The sizes and states from which a client plans the next round.
 #[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Statistics {
     /// The keys with the prefix.

@@ -18,7 +18,7 @@ pub struct Document {
     pub tags: BTreeSet<u64>,
 }
 
-/// What the client knows about a key during a query.
+/// The client's model of a key during a query.
 #[derive(Clone, Debug)]
 pub enum Known {
     /// It has had no other states. `None` is that of an absent key.

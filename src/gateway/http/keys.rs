@@ -50,7 +50,7 @@ struct Listed {
     rest: Rest,
 }
 
-/// What a page or a count says about its filter.
+/// The state of a filter's indexes, and the note on why it cannot match.
 #[derive(Serialize, Default)]
 struct Remarks {
     /// The worst state of its indexes.

@@ -47,7 +47,7 @@ pub struct Entries {
     pub next: Option<Scan>,
 }
 
-/// What it took to make a page or a count.
+/// The work that went into a page or a count.
 #[derive(Debug, Default)]
 pub(crate) struct Effort {
     pub diagnosis: Diagnosis,

@@ -14,7 +14,7 @@ const EFFORT_MIN: usize = 256;
 /// Each further round passes this many times as many.
 const EFFORT_GROWTH: usize = 4;
 
-/// What a round has shown, apart from its matches.
+/// The result of a round, apart from its matches.
 pub(super) struct Round {
     /// True if keys may follow the search's new position.
     pub has_more: bool,

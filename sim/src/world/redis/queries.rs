@@ -42,7 +42,8 @@ impl World {
     pub(super) fn start_queries(&mut self, node: usize, rng: &mut SimRng, on_end: impl FnOnce(&mut World) + 'static) {
         let name = format!("desk{:x}", rng.next_u64());
         let prefix = if rng.chance(0.5) { format!("{{{name}}}") } else { name };
-        let (rng, may_overwrite) = (SimRng::new(rng.next_u64(), 0), self.plan.has_exact_clocks());
+        let rng = SimRng::new(rng.next_u64(), 0);
+        let may_overwrite = self.plan.has_exact_clocks();
 
         let body = async move |task: Task| {
             let keys = vec![Known::States(vec![None]); KEYS];
@@ -66,7 +67,8 @@ impl Client {
         }
 
         let query = self.random_query();
-        let (frontend, range) = (self.frontend.clone(), self.range_of(&query));
+        let frontend = self.frontend.clone();
+        let range = self.range_of(&query);
         let is_count = query.order == Order::Key && self.rng.chance(0.3);
         let racing_key = self.rng.below(KEYS as u64) as usize;
         let mut keys = self.keys.clone();
@@ -108,7 +110,9 @@ impl Client {
     /// A change, and the state after it.
     fn random_change(&mut self, state: Option<Document>) -> Option<(Change, Option<Document>)> {
         let mut value = || Some(self.rng.below(VALUES + 1)).filter(|value| *value < VALUES);
-        let (x, y, tag) = (value(), value(), value().unwrap_or(0));
+        let x = value();
+        let y = value();
+        let tag = value().unwrap_or(0);
         let Some(mut document) = state else {
             let document = Document { x, y, ..Document::default() };
             return Some((Change::Put(Body::Json(document.json().into())), Some(document)));
@@ -147,7 +151,8 @@ impl Client {
         let rng = &mut self.rng;
         let count = rng.below(3);
         let condition = |_| {
-            let (one, other) = (rng.below(VALUES), rng.below(VALUES));
+            let one = rng.below(VALUES);
+            let other = rng.below(VALUES);
             let on_x = [XIs(one), XIsNot(one), XAtLeast(one), XIn(one, other), XMissing];
             *rng.pick(&[on_x, [YIs(one), YExists, NAbove(one / 2), HasTag(one), FirstTagIs(one)]].concat())
         };
@@ -192,7 +197,8 @@ async fn run(frontend: &Frontend, range: Range, is_count: bool) -> Option<Result
 
 /// Runs both to their ends, and returns the result of the first.
 async fn beside<T>(first: impl Future<Output = T>, second: impl Future<Output = ()>) -> T {
-    let (mut first, mut second) = (pin!(first), pin!(second));
+    let mut first = pin!(first);
+    let mut second = pin!(second);
     let (mut result, mut has_ended) = (None, false);
     poll_fn(|context| {
         if result.is_none()

@@ -18,7 +18,7 @@ pub(in crate::storage) struct Lister<'a> {
     pub tests: Vec<(&'a FieldTest, Option<Current<'a>>)>,
 }
 
-/// What the rows of a key show.
+/// The verdict on a key, from its rows in all indexes of a search.
 struct Judged<'a> {
     /// Any one of them.
     row: Row<'a>,

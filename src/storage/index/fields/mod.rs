@@ -69,7 +69,7 @@ pub(crate) struct FieldIndexes {
     swept_ms: u64,
 }
 
-/// What a query has found of an index.
+/// The result of opening an index for a query.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(in crate::storage) enum Presence {
     Created,
