@@ -11,9 +11,6 @@ use henge::message::{Body, Value};
 use henge::unstable::message::Direction;
 use henge::unstable::ops::{Change, Filter, Projection, Range, Scan, Walk, Write, WriteOptions};
 use henge::unstable::vclock::Path;
-use std::future::poll_fn;
-use std::pin::pin;
-use std::task::Poll;
 
 const KEYS: usize = 5;
 /// Each turn has two writes, and then a query beside a third.
@@ -73,7 +70,7 @@ impl Client {
         let racing_key = self.rng.below(KEYS as u64) as usize;
         let mut keys = self.keys.clone();
 
-        let results = beside(run(&frontend, range, is_count), self.change(racing_key)).await;
+        let (results, ()) = tokio::join!(biased; run(&frontend, range, is_count), self.change(racing_key));
         match (&mut keys[racing_key], &self.keys[racing_key]) {
             (Known::States(before), Known::States(after)) => before.extend(after.iter().cloned()),
             (before, _) => *before = Known::Nothing,
@@ -193,21 +190,4 @@ async fn run(frontend: &Frontend, range: Range, is_count: bool) -> Option<Result
         (key[start..].parse().expect("the number of a key"), text)
     };
     Some(Results::Keys(entries_of(frontend, range).await.ok()?.into_iter().map(result).collect()))
-}
-
-/// Runs both to their ends, and returns the result of the first.
-async fn beside<T>(first: impl Future<Output = T>, second: impl Future<Output = ()>) -> T {
-    let mut first = pin!(first);
-    let mut second = pin!(second);
-    let (mut result, mut has_ended) = (None, false);
-    poll_fn(|context| {
-        if result.is_none()
-            && let Poll::Ready(output) = first.as_mut().poll(context)
-        {
-            result = Some(output);
-        }
-        has_ended = has_ended || second.as_mut().poll(context).is_ready();
-        result.take_if(|_| has_ended).map_or(Poll::Pending, Poll::Ready)
-    })
-    .await
 }
