@@ -74,6 +74,10 @@ impl MemoryGauge for ResidentGauge {
         self.memory_bytes.saturating_sub(self.resident())
     }
 
+    fn cached(&self) -> usize {
+        self.cached.load(Relaxed)
+    }
+
     fn measure(&self) {
         self.sample();
     }
@@ -87,8 +91,7 @@ impl MemoryGauge for ResidentGauge {
         self.sample();
     }
 
-    fn claim_cache(&self, headroom: usize) -> bool {
-        let cached = self.cached.load(Relaxed);
+    fn claim_cache(&self, headroom: usize, cached: usize) -> bool {
         let mut latest = self.cache_claim();
         if cached >= self.memory_bytes / CACHE_SHARE_MIN {
             // Other allocations keep some of the cache's pages resident.

@@ -24,6 +24,9 @@ pub(crate) trait MemoryGauge: Debug + Send + Sync {
     /// The bytes by which the process could grow at the latest measurement.
     fn headroom(&self) -> usize;
 
+    /// The size of the record cache at that time, in bytes.
+    fn cached(&self) -> usize;
+
     fn measure(&self);
 
     /// Makes the allocator give up the empty pages that it keeps for the calling thread.
@@ -32,9 +35,9 @@ pub(crate) trait MemoryGauge: Debug + Send + Sync {
     /// Makes the allocator return all free pages, and measures.
     fn reclaim(&self);
 
-    /// Empties the record cache for a while, and blocks the thread until its memory has been added to `headroom`. False if the
-    /// cache has hardly any.
-    fn claim_cache(&self, headroom: usize) -> bool;
+    /// Empties the record cache for a while, and blocks the thread until the `cached` bytes have been added to `headroom`. False if
+    /// they are hardly any.
+    fn claim_cache(&self, headroom: usize, cached: usize) -> bool;
 }
 
 #[derive(Default, Debug)]
@@ -57,6 +60,8 @@ pub(super) struct Grant {
     pub bytes: usize,
     wanted_bytes: usize,
     headroom: usize,
+    /// The size of the record cache beside that headroom. The cache gives way to a running script, and may be empty by its end.
+    cached: usize,
     is_serial: bool,
     /// The interpreter's memory at the first report.
     initial_bytes: Cell<Option<usize>>,
@@ -108,6 +113,7 @@ impl Grants {
             bytes,
             wanted_bytes: wanted,
             headroom,
+            cached: self.gauge().map_or(0, MemoryGauge::cached),
             is_serial,
             initial_bytes: Cell::new(None),
             is_large: Cell::new(false),
@@ -136,7 +142,7 @@ impl Grant {
     pub fn claim_cache(&self) -> bool {
         let Some(gauge) = self.grants.gauge() else { return false };
         gauge.release_thread_pages();
-        self.bytes < self.wanted_bytes && gauge.claim_cache(self.headroom)
+        self.bytes < self.wanted_bytes && gauge.claim_cache(self.headroom, self.cached)
     }
 
     pub fn report_use(&self, bytes: usize) {
@@ -174,6 +180,7 @@ mod tests {
     /// A process with 100 MiB of headroom, less its free pages.
     #[derive(Default, Debug)]
     struct Process {
+        cached: AtomicUsize,
         free_pages: AtomicUsize,
         measured: AtomicUsize,
         reclaims: AtomicUsize,
@@ -182,6 +189,10 @@ mod tests {
     impl MemoryGauge for Process {
         fn headroom(&self) -> usize {
             100 * MIB - self.measured.load(Relaxed)
+        }
+
+        fn cached(&self) -> usize {
+            self.cached.load(Relaxed)
         }
 
         fn measure(&self) {
@@ -196,16 +207,26 @@ mod tests {
             self.measure();
         }
 
-        fn claim_cache(&self, _: usize) -> bool {
-            true
+        fn claim_cache(&self, _: usize, cached: usize) -> bool {
+            cached > 0
         }
     }
 
     #[test]
     fn only_a_script_that_has_got_less_than_its_limit_claims_the_cache() {
         let grants = Arc::new(Grants::default());
-        grants.set_gauge(Arc::new(Process::default()));
+        grants.set_gauge(Arc::new(Process { cached: MIB.into(), ..Process::default() }));
         assert_eq!([MIB, 77 * MIB, 78 * MIB].map(|wanted| grants.grant(wanted, 0, false).claim_cache()), [false, false, true]);
+    }
+
+    #[test]
+    fn a_script_gets_the_memory_of_a_cache_that_has_given_way_while_it_ran() {
+        let process = Arc::new(Process { cached: (90 * MIB).into(), ..Process::default() });
+        let grants = Arc::new(Grants::default());
+        grants.set_gauge(process.clone());
+        let grant = grants.grant(usize::MAX, 0, true);
+        process.cached.store(0, Relaxed);
+        assert!(grant.claim_cache());
     }
 
     #[test]
