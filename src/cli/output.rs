@@ -1,7 +1,7 @@
 //! Command output: values on standard output, diagnostics on standard error.
 
 use super::Exit;
-use crate::gateway::json::{ValueJson, checksum_text};
+use crate::gateway::json::{ValueJson, checksum_text, to_json};
 pub(super) use crate::gateway::text::{bytes_text, duration_text};
 use crate::message::{DatabaseId, Manifest, Value, database_suffix, key_name};
 use crate::vclock::json_text;
@@ -107,7 +107,7 @@ pub(super) fn with_members<const N: usize>(summary: &serde_json::Value, members:
 
 /// Serializes to JSON text.
 pub(super) fn raw_json(value: &impl serde::Serialize) -> String {
-    serde_json::to_string(value).expect("maps with string keys serialize")
+    String::from_utf8_lossy_owned(to_json(value))
 }
 
 /// Decodes the name of a key for JSON or a diagnostic, replacing invalid UTF-8.

@@ -70,6 +70,7 @@ pub(crate) use store::eviction::Excess;
 pub use store::exchange::clock_digest;
 pub use store::hints::{HintBacklog, LostHint, PendingHint};
 pub use store::jobs::{DiskEvent, ReadFailure};
+pub(crate) use store::last_read::Reuse;
 pub use store::open::{RecoverySummary, StoreBounds, StoreOpenError, StoreOptions};
 pub use store::read::LookupHint;
 pub(crate) use store::replace::Replacement;

@@ -7,7 +7,7 @@ use super::sample::{PathSample, SampledPath};
 use super::source::{Job, Source};
 use super::{is_expired, lock};
 use crate::cli::clock::RemoteClock;
-use crate::cli::output::key_label;
+use crate::cli::output::{key_label, raw_json};
 use crate::cli::transfer::download_whole;
 use crate::client::Client;
 use crate::gateway::json::ValueJson;
@@ -186,6 +186,6 @@ fn preview(value: &Value) -> String {
         Value::Set(_) => "the set ",
         Value::Json(_) | Value::Bytes(_) | Value::Typed(_) => "",
     };
-    let json = serde_json::to_string(&ValueJson::new(value)).unwrap_or_default();
+    let json = raw_json(&ValueJson::new(value));
     kind.chars().chain(json.chars().take(80)).collect()
 }

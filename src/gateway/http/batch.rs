@@ -7,7 +7,7 @@ use super::context::CONTEXT;
 use super::meter::note_keys;
 use super::problem::{Kind, Problem, ProblemBody};
 use super::query::Query;
-use super::read::{json_response, json_text, json_text_response, ttl_seconds};
+use super::read::{json_response, json_text_response, ttl_seconds};
 use super::representation::{require_plain_body, require_type};
 use super::room::Room;
 use super::routes::HandlerResult;
@@ -15,7 +15,7 @@ use super::state::AppState;
 use super::transaction;
 use crate::auth::Action;
 use crate::base::concurrent::for_each_concurrent;
-use crate::gateway::json::{ConflictJson, KeyJson, ValueJson};
+use crate::gateway::json::{ConflictJson, KeyJson, ValueJson, to_json};
 use crate::limits::{BATCH_BYTES_MAX, BATCH_IN_FLIGHT_MAX, BATCH_RESPONSE_BYTES_MAX};
 use crate::message::bucket_key::BucketKey;
 use crate::message::{ETag, Failure, Found, Manifest, Value};
@@ -191,9 +191,9 @@ async fn read_all(state: &AppState, keys: &[Bytes], read: &Read, room: &mut Room
 fn result_text(key: &[u8], result: Result<Lookup, Failure>, lww: bool, earlier_bytes: usize, bytes_max: usize) -> Vec<u8> {
     // The first value always fits, so that any key can be read in a batch of its own.
     let fits = |bytes: usize| earlier_bytes == 0 || earlier_bytes + bytes <= bytes_max;
-    json_text(&match result {
+    to_json(&match result {
         Ok(Lookup::Found(found)) => {
-            let text = fits(found.approximate_bytes()).then(|| json_text(&EntryResult::found(key, &found, lww)));
+            let text = fits(found.approximate_bytes()).then(|| to_json(&EntryResult::found(key, &found, lww)));
             if let Some(text) = text.filter(|text| fits(text.len())) {
                 return text;
             }

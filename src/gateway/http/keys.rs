@@ -5,12 +5,12 @@ use super::conditional::reject_preconditions;
 use super::context::CONTEXT;
 use super::problem::{Kind, Problem};
 use super::query::{Query, WHERE};
-use super::read::json_response;
+use super::read::{json_response, json_text_response};
 use super::routes::HandlerResult;
 use super::state::AppState;
 use super::transaction;
 use crate::auth::Action;
-use crate::gateway::json::KeyJson;
+use crate::gateway::json::{KeyJson, to_long_json};
 use crate::limits::{KEY_BYTES_MAX, SCAN_PAGE_KEYS_MAX, VALUE_BYTES_MAX, scan_page_bytes, scan_working_bytes};
 use crate::message::DatabaseId;
 use crate::message::folders::Direction;
@@ -30,6 +30,8 @@ const LIST_PARAMETERS: [&str; 15] = [
     "prefix", "after", "before", "reverse", "limit", "values", "fields", WHERE, "order", "count", "counted", "r", "strict", "lww",
     "deadline",
 ];
+/// The usual size of an entry in a page, apart from its key and value (bytes).
+const ENTRY_BYTES: usize = 256;
 /// The greatest count that every reader of JSON keeps exact.
 const COUNTED_MAX: u64 = 1 << 53;
 
@@ -177,7 +179,8 @@ async fn list_page(state: &AppState, query: &Query, range: Range) -> HandlerResu
         remarks: Remarks::of(&page.effort, &range, page.next.is_some()),
         rest: Rest::of(page.next, query),
     };
-    Ok(json_response(StatusCode::OK, &listed))
+    let bytes: usize = page.matches.iter().map(|entry| ENTRY_BYTES + entry.key.len() + entry.bytes()).sum();
+    Ok(json_text_response(StatusCode::OK, to_long_json(&listed, ENTRY_BYTES + bytes)))
 }
 
 async fn count(state: &AppState, query: &Query, range: Range) -> HandlerResult {

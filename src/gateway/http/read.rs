@@ -15,7 +15,7 @@ use super::representation::{Content, Representation};
 use super::routes::HandlerResult;
 use super::state::AppState;
 use super::{siblings, transaction};
-use crate::gateway::json::{ConflictJson, ValueJson};
+use crate::gateway::json::{ConflictJson, ValueJson, to_json};
 use crate::message::{Conflict, ETag, Found, Manifest, Quorum, Value};
 use crate::ops::{Consistency, Lookup, Part, Read};
 use crate::system::wall_ms;
@@ -238,13 +238,8 @@ pub(super) fn header_value(text: &str) -> HeaderValue {
     HeaderValue::from_str(text).unwrap_or(HeaderValue::from_static("?"))
 }
 
-pub(super) fn json_text(value: &impl Serialize) -> Vec<u8> {
-    // Cannot fail: a response holds only string-keyed maps, numbers and strings.
-    serde_json::to_vec(value).expect("responses serialize to JSON")
-}
-
 pub(super) fn json_response(status: StatusCode, body: &impl Serialize) -> Response {
-    json_text_response(status, json_text(body))
+    json_text_response(status, to_json(body))
 }
 
 /// Adds a trailing newline for terminal output.

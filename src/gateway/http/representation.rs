@@ -3,7 +3,7 @@
 use super::media::{MEDIA_POLICY, implied_type, is_media};
 use super::problem::{Kind, Problem};
 use super::read::header_value;
-use crate::gateway::json::ValueJson;
+use crate::gateway::json::{ValueJson, to_json};
 use crate::message::{Body, Manifest, Value};
 use axum::http::header::{ACCEPT_ENCODING, CONTENT_ENCODING, CONTENT_RANGE, CONTENT_TYPE, HeaderName, TRANSFER_ENCODING};
 use axum::http::{HeaderMap, HeaderValue};
@@ -63,7 +63,7 @@ impl Representation {
         let json = HeaderValue::from_static("application/json");
         let (content_type, bytes) = match value {
             Value::Json(text) | Value::Counter(text) => (json, text),
-            Value::Set(_) => (json, serde_json::to_vec(&ValueJson::new(&value)).expect("set members serialize to JSON").into()),
+            Value::Set(_) => (json, to_json(&ValueJson::new(&value)).into()),
             Value::Bytes(bytes) => (HeaderValue::from_static(OPAQUE), bytes),
             Value::Typed(typed) => (type_header(typed.content_type()), typed.bytes()),
         };

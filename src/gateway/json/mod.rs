@@ -10,6 +10,7 @@ mod security;
 mod serial;
 mod status;
 mod value;
+mod verbatim;
 mod why;
 
 pub(crate) use activity::activity_json;
@@ -23,4 +24,6 @@ pub(crate) use serial::{serial_key_json, serial_value_json};
 pub(crate) use status::quorum_text;
 pub use status::{state_text, status_json, sync_text};
 pub use value::{ConflictJson, KeyJson, ValueJson};
+pub use verbatim::to_json;
+pub(crate) use verbatim::to_long_json;
 pub use why::{dot_text, kind_text, name_text, why_json};

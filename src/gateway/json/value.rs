@@ -1,12 +1,12 @@
 //! Keys and values in JSON responses.
 
 use super::object::object_json;
+use super::to_json;
 use crate::message::{Conflict, Manifest, Value};
-use crate::vclock::json_text::JsonText;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use bytes::Bytes;
 use serde::Serialize;
-use serde_json::value::to_raw_value;
 
 /// A key: its text if it is UTF-8, else `{"base64": …}`.
 #[derive(Serialize, Clone, PartialEq, Eq, Debug)]
@@ -33,11 +33,13 @@ impl KeyJson {
 
 /// A value in JSON. Documents are embedded verbatim, preserving number precision. Bytes become `{"text": …}` if they are UTF-8 and
 /// `{"base64": …}` otherwise, plus any `content_type`. A large object is only described, as `{"object": …}`.
+///
+/// Only [`to_json`] writes it correctly.
 #[derive(Serialize, Clone, Debug)]
 #[serde(untagged)]
 pub enum ValueJson {
     /// A document, a counter or the description of a large object.
-    Json(JsonText),
+    Json(Bytes),
     /// The members of a set.
     Set(Vec<KeyJson>),
     /// UTF-8 data.
@@ -62,14 +64,11 @@ impl ValueJson {
     /// Chooses the JSON representation of a value.
     pub fn new(value: &Value) -> ValueJson {
         if let Some(manifest) = Manifest::of(value) {
-            return ValueJson::Json(JsonText::Raw(to_raw_value(&object_json(&manifest)).expect("a JSON value serializes")));
+            return ValueJson::Json(to_json(&object_json(&manifest)).into());
         }
         match value {
             Value::Set(members) => ValueJson::Set(members.iter().map(|member| KeyJson::new(&member)).collect()),
-            Value::Json(json) | Value::Counter(json) => match JsonText::new(json) {
-                Some(text) => ValueJson::Json(text),
-                None => ValueJson::Text { content_type: None, text: String::from_utf8_lossy(json).into_owned() },
-            },
+            Value::Json(json) | Value::Counter(json) => ValueJson::Json(json.clone()),
             Value::Bytes(bytes) => ValueJson::bytes(None, bytes),
             Value::Typed(typed) => ValueJson::bytes(Some(typed.content_type().to_string()), &typed.bytes()),
         }
@@ -106,11 +105,10 @@ impl ConflictJson {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use bytes::Bytes;
 
     #[test]
     fn documents_are_verbatim_and_bytes_are_wrapped() {
-        let render = |value: Value| serde_json::to_string(&ValueJson::new(&value)).unwrap();
+        let render = |value: Value| String::from_utf8(to_json(&ValueJson::new(&value))).unwrap();
         let json = r#"{"$serde_json::private::Number":"1","n":1.0,"e":1e400}"#;
         assert_eq!(render(Value::Json(Bytes::from_static(json.as_bytes()))), json);
         assert_eq!(render(Value::Bytes(Bytes::from_static(b"hi"))), r#"{"text":"hi"}"#);

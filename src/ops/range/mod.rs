@@ -68,7 +68,7 @@ pub struct Match {
 }
 
 impl Match {
-    fn bytes(&self) -> usize {
+    pub(crate) fn bytes(&self) -> usize {
         self.key.len() + self.term.len() + self.found.as_ref().map_or(0, Found::approximate_bytes)
     }
 

@@ -9,7 +9,7 @@ use crate::peer::PeerMessage;
 use crate::peer::cluster::Cluster;
 use crate::peer::env::Cx;
 use crate::ring::{MemberId, PartitionId};
-use crate::storage::{ListedKey, LookupHint, Part, StoreError};
+use crate::storage::{ListedKey, LookupHint, Part, Reuse, StoreError};
 use crate::vclock::{MemberQuery, MemberReport, PlainHeader, Selection, live_bytes, pack, pack_without_values};
 use bytes::Bytes;
 use std::sync::Arc;
@@ -72,8 +72,9 @@ impl Replica {
         key: &Bytes,
         selection: Option<&Selection>,
         lookup: LookupHint,
+        reuse: Reuse,
     ) -> Option<LocalRead> {
-        let (read, position) = self.read_latest(cluster, partition, key, selection, lookup)?;
+        let (read, position) = self.read_latest(cluster, partition, key, selection, lookup, reuse)?;
         (self.read_barrier(position) <= self.store().durable()).then_some(read)
     }
 
@@ -86,12 +87,13 @@ impl Replica {
         key: &Bytes,
         selection: Option<&Selection>,
         lookup: LookupHint,
+        reuse: Reuse,
     ) -> Option<(LocalRead, Lsn)> {
         if !self.can_read_locally(cluster, partition, key) {
             return None;
         }
 
-        let Part { mut entry, hash, position, .. } = self.store.read_part_at(partition, key, selection, lookup).ok()?;
+        let Part { mut entry, hash, position, .. } = self.store.read_part_at(partition, key, selection, lookup, reuse).ok()?;
         entry.fill(self.store.clock(partition));
         Some((LocalRead { entry, hash, complete: self.counts_as_complete(partition) }, position))
     }

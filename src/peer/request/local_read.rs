@@ -37,7 +37,9 @@ pub(super) fn reply_from_local(cx: &mut Cx<'_>, replica: &mut Replica, params: &
     }
 
     let selection = params.selection(cx.cluster, replica, lookup);
-    let Some(local) = replica.read_local(cx.cluster, params.partition, &params.key, selection.as_deref(), lookup) else {
+    let Some(local) =
+        replica.read_local(cx.cluster, params.partition, &params.key, selection.as_deref(), lookup, params.to.reuse())
+    else {
         return false;
     };
     let merged = Merged { entry: local.entry, answered, agreed: answered, stood_in: 0, behind: Vec::new() };

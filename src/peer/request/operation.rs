@@ -24,6 +24,7 @@ use crate::peer::replica::{LocalCardinality, Replica};
 use crate::peer::{CHECK_MS, Effect, Now, Origin, Response};
 use crate::ring::{MemberId, PartitionId};
 use crate::storage::LookupHint;
+use crate::storage::Reuse;
 use crate::vclock::{DotSet, ExpiresAt, Path, Selection, SignedContext};
 use bytes::Bytes;
 use std::sync::Arc;
@@ -50,6 +51,12 @@ pub(in crate::peer) enum ReplyTo {
 }
 
 impl ReplyTo {
+    /// Whether the result of a read with this destination will be needed again.
+    #[inline]
+    pub fn reuse(self) -> Reuse {
+        if matches!(self, ReplyTo::Update(_) | ReplyTo::Write(_)) { Reuse::AtOnce } else { Reuse::Likely }
+    }
+
     /// True if a client of this peer has given up the write.
     #[inline]
     pub fn is_abandoned(self, cx: &Cx<'_>) -> bool {

@@ -13,6 +13,7 @@ use crate::peer::PeerMessage;
 use crate::peer::env::Cx;
 use crate::peer::replica::Replica;
 use crate::ring::MemberId;
+use crate::storage::Reuse;
 use crate::vclock::Path;
 
 impl Requests {
@@ -96,7 +97,7 @@ fn add_values(cx: &Cx<'_>, replica: &mut Replica, round: &QueryRound, result: &m
         if 4 * replica.store().read_cost(partition, key, lookup) > room {
             continue;
         }
-        let Some(local) = replica.read_local(cx.cluster, partition, key, None, lookup) else { continue };
+        let Some(local) = replica.read_local(cx.cluster, partition, key, None, lookup, Reuse::Likely) else { continue };
         if !local.complete || unless_mutant!(QueryReturnsOwnValue, local.hash != hash, false) {
             continue;
         }

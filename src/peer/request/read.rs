@@ -63,10 +63,10 @@ impl Requests {
         let local = match &cardinality {
             Some(cardinality) => Some(cardinality.sample.clone()),
             // No client sees the result, and the write builds on unsynced versions in any case.
-            None if matches!(to, ReplyTo::Write(_)) => {
-                replica.read_latest(cx.cluster, partition, &key, selection.as_deref(), LookupHint::default()).map(|(read, _)| read)
-            }
-            None => replica.read_local(cx.cluster, partition, &key, selection.as_deref(), LookupHint::default()),
+            None if matches!(to, ReplyTo::Write(_)) => replica
+                .read_latest(cx.cluster, partition, &key, selection.as_deref(), LookupHint::default(), to.reuse())
+                .map(|(read, _)| read),
+            None => replica.read_local(cx.cluster, partition, &key, selection.as_deref(), LookupHint::default(), to.reuse()),
         };
         let filter = ReadFilter { path: path.clone(), wall_ms: cx.now.wall_ms };
         let mut read = Read::new((key, filter), targets, (r, must_see.map(|seen| *seen).unwrap_or_default()), cx.cluster.me());

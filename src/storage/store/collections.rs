@@ -13,6 +13,7 @@
 //! keeps changing, its slot holds the sum of its versions' hashes instead. Equal hashes still imply equal states. Equal states may
 //! have different hashes for a moment, which costs a comparison but no correctness.
 
+use super::last_read::Reuse;
 use super::{ApplyOutcome, LookupHint, Store, StoreError, key_state};
 use crate::broken::mutant;
 use crate::limits::{COLLECTION_REHASH_MS, RECORD_BYTES_MAX};
@@ -120,7 +121,7 @@ impl Store {
 
     /// Reads at least the selected versions of a key, or all without a selection.
     pub fn read_part(&mut self, partition: PartitionId, key: &[u8], selection: Option<&Selection>) -> Result<Part, StoreError> {
-        self.read_part_at(partition, key, selection, LookupHint::default())
+        self.read_part_at(partition, key, selection, LookupHint::default(), Reuse::AtOnce)
     }
 
     /// Like [`Store::read_part`], with a prefetched lookup.
@@ -130,6 +131,7 @@ impl Store {
         key: &[u8],
         selection: Option<&Selection>,
         lookup: LookupHint,
+        reuse: Reuse,
     ) -> Result<Part, StoreError> {
         if let Some(selection) = selection.filter(|selection| !selection.is_whole())
             && let Some((key, collection)) = self.take_collection(partition, key)?
@@ -144,7 +146,7 @@ impl Store {
             }
         }
 
-        let (entry, position, hash) = self.read_at(partition, key, lookup)?;
+        let (entry, position, hash) = self.read_entry(partition, key, lookup, reuse)?;
         Ok(Part { entry, omitted: Size::default(), hash, position })
     }
 

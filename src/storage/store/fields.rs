@@ -1,6 +1,7 @@
 //! The store's part in queries: it reads keys for the indexes of fields, and lists keys by them.
 
-use super::{ListedKey, Store, StoreError};
+use super::last_read::Reuse;
+use super::{ListedKey, LookupHint, Store, StoreError};
 use crate::broken::unless_mutant;
 use crate::limits::STEP_BYTES_PER_KEY;
 use crate::message::folders::FolderAsk;
@@ -193,7 +194,7 @@ impl Store {
             paths.iter().for_each(|path| FieldTerms::select(&mut selection, path));
             selection
         });
-        Ok(self.read_part(partition, key, selection.as_ref())?.entry)
+        Ok(self.read_part_at(partition, key, selection.as_ref(), LookupHint::default(), Reuse::Unlikely)?.entry)
     }
 
     /// `entry` is `None` if the key is absent, or has not been read.

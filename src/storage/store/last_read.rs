@@ -12,23 +12,27 @@ const PACKED_BYTES_MAX: usize = 4 << 10;
 #[derive(Default, Debug)]
 pub(super) struct LastRead(Option<(Bytes, Versions)>);
 
-/// The fate of an entry after it has been read.
+/// Whether an entry will be read again, which decides the caches that keep it.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Afterwards {
-    Unchanged,
-    Replaced,
+pub(crate) enum Reuse {
+    /// A write is about to build on it, so it stays decoded.
+    AtOnce,
+    /// Its record enters the record cache.
+    Likely,
+    /// A record in the log tail cache is only copied.
+    Unlikely,
 }
 
 impl LastRead {
     #[inline]
-    pub fn decode(&mut self, packed: Bytes, afterwards: Afterwards) -> Result<Versions, PackError> {
+    pub fn decode(&mut self, packed: Bytes, reuse: Reuse) -> Result<Versions, PackError> {
         let versions = match self.0.take_if(|(last, _)| *last == packed) {
             Some((_, versions)) => versions,
             None => unpack(&packed)?.split().0,
         };
 
         // A plain value is decoded as fast as it is copied.
-        if afterwards == Afterwards::Unchanged && is_general_form(&packed) && packed.len() <= PACKED_BYTES_MAX {
+        if reuse == Reuse::AtOnce && is_general_form(&packed) && packed.len() <= PACKED_BYTES_MAX {
             self.0 = Some((packed, versions.clone()));
         }
         Ok(versions)

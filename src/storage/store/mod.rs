@@ -10,7 +10,7 @@ mod fields;
 pub(super) mod hints;
 mod install;
 pub(super) mod jobs;
-mod last_read;
+pub(super) mod last_read;
 mod listing;
 mod maintenance;
 mod memory;

@@ -1,6 +1,6 @@
 //! The store's read path: entries and dots, and the LSNs that reads depend on.
 
-use super::last_read::Afterwards;
+use super::last_read::Reuse;
 use super::{Store, StoreError};
 use crate::base::prefetch::{prefetch, prefetch_bytes};
 use crate::broken::{mutant, unless_mutant};
@@ -144,7 +144,7 @@ impl Store {
 
         // Its deltas can be as large as its record.
         self.slot_at(partition, key, lookup).filter(|(slot, _)| 2 * location_of(*slot).bytes_max() <= bytes_max)?;
-        self.read_at(partition, key, lookup).ok().map(|(entry, ..)| pack(&entry))
+        self.read_entry(partition, key, lookup, Reuse::Likely).ok().map(|(entry, ..)| pack(&entry))
     }
 
     /// A measure of the memory and time that reading a whole key takes: the bytes of its record, or a quarter of them for a plain
@@ -180,20 +180,10 @@ impl Store {
 
     /// Like `read`, but also returns the hash of the live state (`vclock::leaf_hash`), or 0 if the key is absent.
     pub fn read_with_hash(&mut self, partition: PartitionId, key: &[u8]) -> Result<(Entry, Lsn, u64), StoreError> {
-        self.read_at(partition, key, LookupHint::default())
+        self.read_entry(partition, key, LookupHint::default(), Reuse::AtOnce)
     }
 
-    /// Like [`Store::read_with_hash`], with a prefetched lookup.
-    pub(crate) fn read_at(
-        &mut self,
-        partition: PartitionId,
-        key: &[u8],
-        lookup: LookupHint,
-    ) -> Result<(Entry, Lsn, u64), StoreError> {
-        self.read_entry(partition, key, lookup, Afterwards::Unchanged)
-    }
-
-    /// Like [`Store::read_at`], for the last read before a write.
+    /// Like [`Store::read`], for the last read before a write.
     #[inline]
     pub(crate) fn read_to_replace(
         &mut self,
@@ -201,15 +191,15 @@ impl Store {
         key: &[u8],
         lookup: LookupHint,
     ) -> Result<(Entry, Lsn), StoreError> {
-        self.read_entry(partition, key, lookup, Afterwards::Replaced).map(|(entry, position, _)| (entry, position))
+        self.read_entry(partition, key, lookup, Reuse::Likely).map(|(entry, position, _)| (entry, position))
     }
 
-    fn read_entry(
+    pub(super) fn read_entry(
         &mut self,
         partition: PartitionId,
         key: &[u8],
         lookup: LookupHint,
-        afterwards: Afterwards,
+        reuse: Reuse,
     ) -> Result<(Entry, Lsn, u64), StoreError> {
         let Some((slot, _)) = self.slot_at(partition, key, lookup) else {
             let (entry, position) = self.absent(partition, key);
@@ -224,11 +214,11 @@ impl Store {
         }
 
         let location = location_of(slot);
-        let packed = self.packed_at(location)?;
+        let packed = self.packed_for(location, reuse)?;
         let undecodable = |error: PackError| {
             StoreError::Unreadable(format!("the record at {location:?} has a valid checksum but cannot be decoded: {error}"))
         };
-        let versions = self.last_read.decode(packed, afterwards).map_err(undecodable)?;
+        let versions = self.last_read.decode(packed, reuse).map_err(undecodable)?;
         self.count_decoded(key, versions.len() as u64);
         Ok((Entry::from_sorted(versions, self.index.context(partition, key)), self.read_barrier(partition, location), slot.hash))
     }
@@ -319,7 +309,12 @@ impl Store {
         self.collections.get(partition, key).map_or(Lsn(0), |collection| collection.last_delta)
     }
 
+    #[inline]
     pub(super) fn packed_at(&mut self, location: Location) -> Result<Bytes, StoreError> {
+        self.packed_for(location, Reuse::Likely)
+    }
+
+    fn packed_for(&mut self, location: Location, reuse: Reuse) -> Result<Bytes, StoreError> {
         if let Some(packed) = self.cache.get(location) {
             return Ok(packed);
         }
@@ -328,7 +323,9 @@ impl Store {
             return Err(StoreError::Cold(location));
         };
         match Record::read(bytes) {
-            Ok((_, Record::Entry { key, entry, .. })) if is_chunk(key) => Ok(Bytes::copy_from_slice(entry)),
+            Ok((_, Record::Entry { key, entry, .. })) if reuse == Reuse::Unlikely || is_chunk(key) => {
+                Ok(Bytes::copy_from_slice(entry))
+            }
             Ok((_, Record::Entry { entry, .. } | Record::Hint { entry, .. })) => Ok(self.cache.insert(location, entry)),
             _ => Err(StoreError::Unreadable(format!("the record at {location:?} holds no entry"))),
         }
