@@ -1039,6 +1039,8 @@ rules! {
     LongRecordQueuesTwice("long_record_queues_twice", "ops", Gate),
     /// A short batch that has lost in its turn waits for the lock again.
     LostTurnQueuesAgain("lost_turn_queues_again", "ops", Gate),
+    /// A writer that has missed a notice begins its turn with a catch-up.
+    GapNeedsRound("gap_needs_round", "ops", Gate),
     /// A compactor takes part in every round of a slow partition.
     CompactorNeverGivesWay("compactor_never_gives_way", "ops", Gate),
     /// A proposer does not sync what it has read once one other replica has the same.

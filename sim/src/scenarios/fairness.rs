@@ -166,6 +166,36 @@ pub(super) fn turn_on_a_stale_copy(seed: u64, print_trace: bool) -> Vec<Violatio
     finish(world)
 }
 
+/// The notice of a record of several entries has none of them. Peer c waits for the lock behind that of a, and behind b.
+pub(super) fn notice_follows_a_gap(seed: u64, print_trace: bool) -> Vec<Violation> {
+    let (mut world, owners @ [a, b, c]) = start_owners(seed, print_trace, Port::Serial);
+    lose_a_race(&mut world, b, a);
+    lose_a_race(&mut world, c, a);
+    world.enable_notices();
+    wait(&mut world, MOMENT);
+    for owner in owners {
+        world.slow_down(owner, Slowdown::Disk(100_000));
+    }
+
+    let commands = [(a, format!("APPEND text {}", "x".repeat(1_000))), (b, format!("INCR {KEY}")), (c, format!("INCR {KEY}"))];
+    let replies = commands.map(|(node, command)| {
+        wait(&mut world, MOMENT / 10);
+        send(&mut world, Port::Serial, node, command)
+    });
+    for reply in replies {
+        world.join(reply);
+    }
+
+    let [.., before, last] = &world.turns.commands[..] else { unreachable!("three commands have had a reply") };
+    let turn = last.during.end - before.during.end;
+    expect(&mut world, "fairness", turn < SECOND / 4, &format!("a turn behind a gap has taken {turn} µs"));
+
+    for owner in owners {
+        world.speed_up(owner);
+    }
+    finish(world)
+}
+
 /// Two peers take long turns. The third has been idle, so it runs its command without the lock.
 fn join_turns(seed: u64, print_trace: bool, command: String) -> Vec<Violation> {
     let (mut world, mut peers) = start_owners(seed, print_trace, Port::Serial);

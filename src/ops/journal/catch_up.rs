@@ -146,6 +146,19 @@ impl<B: Backend> Journal<'_, B> {
         Err(self.changes_too_fast().into())
     }
 
+    /// The entries from `base` up to a committed `head`, whose own entry is `last`. That one may still be only in the registers, but
+    /// plain reads usually find the others. `None` if they do not, or if there are many.
+    #[cfg(feature = "server")]
+    pub(crate) async fn read_between(&self, base: Head, head: Head, last: &Bytes) -> Result<Option<Vec<Bytes>>, Failure> {
+        if head.position.saturating_sub(base.position) > READ_KEYS_MIN || head.weight.saturating_sub(base.weight) > READ_BYTES {
+            return Ok(None);
+        }
+
+        let earlier = self.read_fragments((base.position + 1..head.position).map(JournalKey::Entry), Quorum::Default).await?;
+        let entries: Option<Vec<Bytes>> = earlier.into_iter().chain([Some(last.clone())]).collect();
+        Ok(entries.filter(|entries| entries.iter().fold(base, |reached, entry| reached.then(entry)) == head))
+    }
+
     pub(super) fn changes_too_fast(&self) -> Failure {
         let message = format!("serial database {} changes faster than it can be loaded; try again", self.database);
         Failure::new(FailureKind::Unavailable, message)

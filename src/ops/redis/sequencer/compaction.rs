@@ -19,18 +19,23 @@ use std::time::Duration;
 
 /// The writers get a turn after each pause. The next pause is twice as long, if memory is still short.
 const BACKOFF: Backoff = Backoff::from_millis(30, 500);
-/// After a transaction that took at least this long, the compactor pauses for the same time, up to [`PAUSES_MAX`] times.
+/// After a transaction that took at least this long, the compactor pauses. It peeks at the head at this interval meanwhile.
 const SLOW_TRANSACTION: Duration = Duration::from_millis(100);
-const PAUSE_MAX: Duration = Duration::from_millis(500);
-const PAUSES_MAX: usize = 3;
-/// Writers that append more entries in that time are not slow, and the journal would outgrow a compactor that paused for them.
-const SLOW_WRITER_ENTRIES_MAX: u64 = 4;
+/// A longer transaction causes no longer pause, after which another peer would take over the upload.
+const TRANSACTION_TIME_MAX: Duration = Duration::from_millis(500);
+/// The length of a pause, and of one without a new entry, as multiples of the transaction's time.
+const PAUSE_FACTOR: u32 = 6;
+const IDLE_FACTOR: u32 = 2;
+/// A pause also ends once the writers have appended this many entries, or the journal would outgrow the compactor.
+const ENTRIES_PER_PAUSE: u64 = 12;
 
 /// The input of the compactor.
 #[derive(Default)]
 pub(super) struct Offer {
     pub copy: Replay,
     pub damaged_snapshot: Option<Snapshot>,
+    /// The duration of the sequencer's last append or catch-up.
+    pub transaction_time: Duration,
 }
 
 /// The sequencer's way to its compactor.
@@ -56,6 +61,8 @@ struct Pacer<'a, B> {
     journal: Journal<'a, B>,
     /// The monotonic time at which the compactor's last transaction began.
     began_at: Duration,
+    /// The duration of the sequencer's last transaction, which stands in until the compactor has one of its own.
+    writer_time: Duration,
     /// The position of the head at the last peek. The copy cannot stand in for the first, since it may be far behind.
     position: Option<u64>,
 }
@@ -67,9 +74,10 @@ pub(super) async fn compact(journal: Journal<'_, impl RedisBackend>, usage: &Ser
         copies.inbox.wait().await;
         copies.is_busy.set(true);
 
-        let Offer { copy, damaged_snapshot } = copies.inbox.take();
+        let Offer { copy, damaged_snapshot, transaction_time } = copies.inbox.take();
         let mut throttle = Throttle { journal, usage, engine, pause: None, pauses: 0 };
-        let mut pacer = Pacer { journal, began_at: journal.backend.runtime().monotonic(), position: None };
+        let mut pacer =
+            Pacer { journal, began_at: journal.backend.runtime().monotonic(), writer_time: transaction_time, position: None };
         let pace = async |pinned_bytes| {
             throttle.on_part(pinned_bytes).await;
             // Other peers wait only briefly for the snapshot that rescues a damaged journal.
@@ -82,6 +90,7 @@ pub(super) async fn compact(journal: Journal<'_, impl RedisBackend>, usage: &Ser
         }
         usage.report_pinned(journal.database, 0);
         drop(throttle);
+        pacer.writer_time = Duration::ZERO;
         pacer.give_way().await;
     }
 }
@@ -112,22 +121,31 @@ impl<B: RedisBackend> Pacer<'_, B> {
     async fn give_way(&mut self) {
         mutant!(CompactorNeverGivesWay, return);
         let runtime = self.journal.backend.runtime();
-        let took = runtime.monotonic() - self.began_at;
+        let took = (runtime.monotonic() - self.began_at).max(std::mem::take(&mut self.writer_time));
 
         if took >= SLOW_TRANSACTION {
-            for _ in 0..PAUSES_MAX {
-                if !self.is_head_moving_slowly().await {
-                    break;
-                }
-                runtime.sleep(took.min(PAUSE_MAX)).await;
-            }
+            self.pause(took.min(TRANSACTION_TIME_MAX)).await;
         }
         self.began_at = runtime.monotonic();
     }
 
-    async fn is_head_moving_slowly(&mut self) -> bool {
-        let Ok(head) = self.journal.peek().await else { return false };
-        let earlier = self.position.replace(head.position);
-        earlier.is_none_or(|earlier| (1..=SLOW_WRITER_ENTRIES_MAX).contains(&head.position.saturating_sub(earlier)))
+    async fn pause(&mut self, took: Duration) {
+        let runtime = self.journal.backend.runtime();
+        let end = runtime.monotonic() + PAUSE_FACTOR * took;
+        let mut idle_end = Duration::ZERO;
+        let mut entries = 0;
+
+        while let Ok(head) = self.journal.peek().await {
+            let now = runtime.monotonic();
+            let added = self.position.replace(head.position).map_or(1, |earlier| head.position.saturating_sub(earlier));
+            if added > 0 {
+                entries += added;
+                idle_end = now + IDLE_FACTOR * took;
+            }
+            if entries >= ENTRIES_PER_PAUSE || now >= end.min(idle_end) {
+                break;
+            }
+            runtime.sleep(SLOW_TRANSACTION).await;
+        }
     }
 }

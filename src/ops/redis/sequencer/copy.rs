@@ -3,6 +3,7 @@
 use super::batch::Batch;
 use super::memory::defragmenter::Defragmenter;
 use crate::broken::mutant;
+use crate::message::Failure;
 use crate::ops::journal::{CatchUpError, Journal, Step};
 use crate::ops::{Backend, Runtime};
 use crate::serial::{Dataset, Effect, Head, Replay};
@@ -13,12 +14,25 @@ use std::time::Duration;
 /// How long expired keys and ended holds are left to the peer that has appended last. Idle peers would otherwise race with it.
 const UPKEEP_DELAY: Duration = Duration::from_secs(1);
 
+/// The entries that a copy is known or likely to lack.
+#[derive(Default)]
+enum Lag {
+    None,
+    /// Those up to the head of a peek, or of a notice that did not continue the copy. `entry` is the last, if a notice had it.
+    Gap {
+        head: Head,
+        entry: Option<Bytes>,
+    },
+    /// Only a catch-up can tell.
+    #[default]
+    Unknown,
+}
+
 /// The copy has only committed entries. It advances by this peer's own commit, by another peer's notice, or by catching up.
 #[derive(Default)]
 pub(super) struct LocalCopy {
     replay: Replay,
-    /// False if the copy is known or likely to lack entries, as it is at the start.
-    is_caught_up: bool,
+    lag: Lag,
     /// The monotonic time at which the copy last advanced or caught up.
     confirmed_at: Duration,
     /// The position of this peer's last entry.
@@ -64,13 +78,34 @@ impl LocalCopy {
         self.expired_keys
     }
 
-    /// True if the copy is known or likely to lack entries. Only [`LocalCopy::catch_up`] ends that.
+    /// True if the copy is known or likely to lack entries.
     pub fn is_behind(&self) -> bool {
-        !self.is_caught_up
+        !matches!(self.lag, Lag::None)
     }
 
     pub fn mark_behind(&mut self) {
-        self.is_caught_up = false;
+        self.lag = Lag::Unknown;
+    }
+
+    /// Notes a head that the copy has not had, with its entry if that is known to be committed.
+    pub fn mark_gap(&mut self, head: Head, entry: Option<Bytes>) {
+        match self.lag {
+            // The journal has taken another course.
+            _ if head.position <= self.position() => self.mark_behind(),
+            Lag::Gap { head: known, .. } if known.position >= head.position + u64::from(entry.is_some()) => {}
+            Lag::None | Lag::Gap { .. } => self.lag = Lag::Gap { head, entry },
+            Lag::Unknown => {}
+        }
+    }
+
+    pub fn has_gap(&self) -> bool {
+        matches!(self.lag, Lag::Gap { .. })
+    }
+
+    /// The entries of the gap, or none if reading them needs a round.
+    pub async fn read_gap(&self, journal: Journal<'_, impl Backend>) -> Result<Vec<Bytes>, Failure> {
+        let Lag::Gap { head, entry: Some(last) } = &self.lag else { return Ok(Vec::new()) };
+        Ok(journal.read_between(self.head(), *head, last).await?.unwrap_or_default())
     }
 
     /// The monotonic time at which the copy last advanced or caught up.
@@ -127,6 +162,9 @@ impl LocalCopy {
             self.replay = Replay::default();
             self.mark_behind();
         }
+        if matches!(self.lag, Lag::Gap { head, .. } if head.position <= self.position()) {
+            self.lag = Lag::None;
+        }
         self.confirmed_at = runtime.monotonic();
         effects
     }
@@ -139,7 +177,7 @@ impl LocalCopy {
     ) -> Result<(), CatchUpError> {
         journal.catch_up_keeping(&mut self.replay, &mut self.earlier, observe).await?;
         self.earlier = None;
-        self.is_caught_up = true;
+        self.lag = Lag::None;
         self.confirmed_at = journal.backend.runtime().monotonic();
         Ok(())
     }

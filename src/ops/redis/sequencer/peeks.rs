@@ -79,6 +79,10 @@ impl<'a> Peeks<'a> {
         self.all.front().is_some_and(|peek| matches!(peek.state, PeekState::Reached))
     }
 
+    pub fn transaction_time(&self) -> Duration {
+        self.transaction_time
+    }
+
     /// Notes the duration of an append or a catch-up.
     pub fn on_transaction(&mut self, duration: Duration) {
         self.transaction_time = duration;
@@ -185,11 +189,18 @@ impl<'a> Peeks<'a> {
 
     /// The monotonic time at which a copy at this position must catch up, because no notice has brought it to a peek's head.
     pub fn catch_up_at(&self, position: u64) -> Option<Duration> {
-        let deadline_of = |peek: &Peek<'_>| match peek.state {
-            PeekState::Unreached { head, deadline } => Some(if head.position > position { deadline } else { Duration::ZERO }),
+        self.first_unreached(position).map(|(due, _)| due)
+    }
+
+    /// That time, and that head.
+    pub fn first_unreached(&self, position: u64) -> Option<(Duration, Head)> {
+        let unreached = self.all.iter().filter_map(|peek| match peek.state {
+            PeekState::Unreached { head, deadline } => {
+                Some((if head.position > position { deadline } else { Duration::ZERO }, head))
+            }
             _ => None,
-        };
-        self.all.iter().filter_map(deadline_of).min()
+        });
+        unreached.min_by_key(|(due, _)| *due)
     }
 
     /// Removes the peeks that have ended, and for which nothing waits any more.

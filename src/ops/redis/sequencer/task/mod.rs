@@ -7,7 +7,8 @@
 //!   moved. It also does *upkeep*: it deletes expired keys, ends holds and evicts.
 //! * A *peek* reads only the head from a majority. Once the copy has that head, it can answer the reads that arrived before the
 //!   peek.
-//! * A *notice* tells the other peers of a new entry, which saves them a catch-up. It may be lost.
+//! * A *notice* tells the other peers of a new entry, which saves them a catch-up. It may be lost, which leaves a *gap* before
+//!   the next.
 //! * *Mail* is whatever other tasks have put into the sequencer's inbox, such as requests and notices.
 //! * A *hold* keeps the elements of a pop until its connection *confirms* their delivery with the reply's *receipt*. If the receipt
 //!   is *voided* or the hold times out, they return to their key.
@@ -218,6 +219,7 @@ impl<'a, B: RedisBackend> Sequencer<'a, B> {
         if self.copy.position() > 0 && !self.copy.is_behind() && !compactor.is_busy.get() {
             compactor.inbox.update(|offer| {
                 offer.copy = self.copy.replay().clone();
+                offer.transaction_time = self.peeks.transaction_time();
                 offer.damaged_snapshot = self.recovery.take_report().or(offer.damaged_snapshot.take());
             });
         }
@@ -323,17 +325,22 @@ impl<'a, B: RedisBackend> Sequencer<'a, B> {
             return;
         }
 
-        let Some(entry) = entry.filter(|entry| self.copy.head().then(entry) == head) else {
-            self.copy.mark_behind();
-            return;
-        };
-        let effects = self.copy.push(&entry, self.env.runtime()).unwrap_or_else(|| {
+        match entry {
+            Some(entry) if self.copy.head().then(&entry) == head => self.push_entry(&entry),
+            entry => self.copy.mark_gap(head, entry),
+        }
+    }
+
+    /// Advances the copy by another peer's committed entry.
+    fn push_entry(&mut self, entry: &Bytes) {
+        let head = self.copy.head().then(entry);
+        let effects = self.copy.push(entry, self.env.runtime()).unwrap_or_else(|| {
             self.observers.tracked().observe(Step::Reload);
             vec![Effect::Flush]
         });
         self.peeks.on_advance(head);
         self.waiters.observe(self.copy.replay(), &effects);
-        self.observers.on_step(self.copy.replay(), Step::Entry(&entry, &effects));
+        self.observers.on_step(self.copy.replay(), Step::Entry(entry, &effects));
         self.evictor.on_writes(&effects, self.env.runtime());
     }
 
@@ -397,8 +404,11 @@ impl<'a, B: RedisBackend> Sequencer<'a, B> {
             self.answer_reads(append);
         }
 
-        if append.is_none() && self.peeks.catch_up_at(self.copy.position()).is_some_and(|due| due <= now) {
-            self.copy.mark_behind();
+        if let Some((due, head)) = self.peeks.first_unreached(self.copy.position())
+            && due <= now
+            && append.is_none()
+        {
+            self.copy.mark_gap(head, None);
         }
         if self.copy.is_behind() {
             self.peeks.cancel(&mut self.queue);

@@ -124,6 +124,7 @@ impl<B: RedisBackend> Sequencer<'_, B> {
             lock = Some(self.await_beside_reads(lock_head(&self.env), None).await);
         }
         mutant!(LoserRunsUnlocked, drop(lock.take()));
+        self.fill_gap().await?;
 
         // Unless a notice has brought the entry to which the batch has lost, only a catch-up can tell why.
         if attempt > 1 || lost_at == Some(self.copy.position()) {
@@ -141,6 +142,23 @@ impl<B: RedisBackend> Sequencer<'_, B> {
             self.contention.on_rival(runtime.monotonic());
         }
         Ok(lock)
+    }
+
+    /// Brings the copy to the latest notice by plain reads. The round of a catch-up would take several syncs of the turn.
+    async fn fill_gap(&mut self) -> Result<(), Failure> {
+        mutant!(GapNeedsRound, return Ok(()));
+        for notice in self.env.inbox().take_notices() {
+            self.on_notice(notice);
+        }
+
+        let entries = self.waiters.time_out_during(self.env.runtime(), self.copy.read_gap(self.env.journal)).await?;
+        for entry in entries {
+            // An unreadable entry drops the copy.
+            if self.copy.has_gap() {
+                self.push_entry(&entry);
+            }
+        }
+        Ok(())
     }
 
     fn may_write(&self) -> bool {
