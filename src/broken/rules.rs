@@ -1039,6 +1039,8 @@ rules! {
     LongRecordQueuesTwice("long_record_queues_twice", "ops", Gate),
     /// A short batch that has lost in its turn waits for the lock again.
     LostTurnQueuesAgain("lost_turn_queues_again", "ops", Gate),
+    /// The requests that a full batch has left wait for the next turn, however long that takes.
+    FullBatchQueuesAgain("full_batch_queues_again", "ops", Gate),
     /// A writer that has missed a notice begins its turn with a catch-up.
     GapNeedsRound("gap_needs_round", "ops", Gate),
     /// A compactor takes part in every round of a slow partition.

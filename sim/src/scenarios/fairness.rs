@@ -166,6 +166,26 @@ pub(super) fn turn_on_a_stale_copy(seed: u64, print_trace: bool) -> Vec<Violatio
     finish(world)
 }
 
+/// Peer c waits behind a long script of b, with more than one batch takes. Then a begins to wait.
+pub(super) fn full_batch_after_a_long_wait(seed: u64, print_trace: bool) -> Vec<Violation> {
+    let (mut world, [a, b, c]) = start_owners(seed, print_trace, Port::Serial);
+    lose_a_race(&mut world, c, a);
+    lose_a_race(&mut world, b, a);
+
+    let increment = || format!("INCR {KEY}");
+    let filler = format!("APPEND text {}", "x".repeat(400));
+    let commands = [(b, long_increment(KEY, 0, 2 * SECOND)), (c, filler), (c, increment()), (a, increment())];
+    let replies = commands.map(|(node, command)| {
+        wait(&mut world, MOMENT);
+        send(&mut world, Port::Serial, node, command)
+    });
+
+    let replies = replies.map(|reply| world.join(reply));
+    let is_in_order = replies == [4, 400, 5, 6].map(|count| Some(Response::Integer(count)));
+    expect(&mut world, "fairness", is_in_order, &format!("a command has missed its turn: {replies:?}"));
+    finish(world)
+}
+
 /// The notice of a record of several entries has none of them. Peer c waits for the lock behind that of a, and behind b.
 pub(super) fn notice_follows_a_gap(seed: u64, print_trace: bool) -> Vec<Violation> {
     let (mut world, owners @ [a, b, c]) = start_owners(seed, print_trace, Port::Serial);

@@ -62,6 +62,11 @@ pub const DIRECTED: &[Directed] = &[
     },
     Directed { name: "writers get no notices", run: fairness::turns_without_notices, detects: &[Rule::MissedEntryForgotten] },
     Directed { name: "a turn begins on a stale copy", run: fairness::turn_on_a_stale_copy, detects: &[Rule::LostTurnQueuesAgain] },
+    Directed {
+        name: "a batch is full after a long wait",
+        run: fairness::full_batch_after_a_long_wait,
+        detects: &[Rule::FullBatchQueuesAgain],
+    },
     Directed { name: "a notice follows a gap", run: fairness::notice_follows_a_gap, detects: &[Rule::GapNeedsRound] },
     Directed { name: "a writer joins two that take turns", run: fairness::writer_joins_turns, detects: &[Rule::StaleAppendQueues] },
     Directed {

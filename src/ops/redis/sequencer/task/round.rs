@@ -60,19 +60,31 @@ impl<B: RedisBackend> Sequencer<'_, B> {
             }
         }
 
+        let mut lock = None;
+        self.run_until_committed(is_current, &mut lock).await?;
+
+        // The requests that a full batch has left would otherwise wait for all other turns again.
+        mutant!(FullBatchQueuesAgain, return Ok(()));
+        if lock.is_some() && self.contention.are_turns_far_apart() && !self.queue.ready().is_empty() {
+            self.run_until_committed(false, &mut lock).await?;
+        }
+        Ok(())
+    }
+
+    /// Runs the first requests of the queue as one batch, and again whenever another writer has come first.
+    async fn run_until_committed(&mut self, mut is_current: bool, lock: &mut Option<Locked<B>>) -> Result<(), Failure> {
         let mut discarded_bytes = 0;
         let mut lost_at = None;
-        let mut lock = None;
         let mut has_lost_in_turn = false;
         for attempt in 0..RESP_EXEC_ATTEMPTS_MAX {
             if attempt > 0 || (self.contention.is_expected(self.env.runtime().monotonic()) && self.may_write()) {
-                lock = self.take_turn(lock, attempt, lost_at).await?;
+                *lock = self.take_turn(lock.take(), attempt, lost_at).await?;
                 is_current = false;
             }
 
             let began = self.env.runtime().monotonic();
             let scope = if attempt > 0 || self.may_write() { Scope::WithUpkeep } else { Scope::Requests };
-            let batch = self.run_current_batch(scope, is_current, &mut lock).await?;
+            let batch = self.run_current_batch(scope, is_current, lock).await?;
             debug_assert_eq!(batch.base, self.copy.head(), "a batch must run again once the copy has advanced");
             if batch.record.effects.is_empty() {
                 self.finish(batch);
@@ -83,7 +95,7 @@ impl<B: RedisBackend> Sequencer<'_, B> {
             self.waiters.suspend_timeouts(batch.results.served.keys().copied());
             let had_turn = lock.is_some();
             lost_at = Some(self.copy.position());
-            let result = self.commit(batch, &mut lock).await;
+            let result = self.commit(batch, lock).await;
             self.waiters.resume_timeouts();
             if result? == Attempt::Done {
                 return Ok(());
@@ -96,7 +108,7 @@ impl<B: RedisBackend> Sequencer<'_, B> {
                 has_lost_in_turn = lock.is_some();
                 self.contention.on_missed_entry();
             }
-            mutant!(LongRecordQueuesTwice, lock = None);
+            mutant!(LongRecordQueuesTwice, *lock = None);
 
             // On a very slow network a large record may be interrupted each time, and its entries still fill the journal.
             // It gets two attempts that have begun with the lock.
