@@ -24,7 +24,7 @@ pub(crate) trait MemoryGauge: Debug + Send + Sync {
     /// The bytes by which the process could grow at the latest measurement.
     fn headroom(&self) -> usize;
 
-    /// The size of the record cache at that time, in bytes.
+    /// The size of the record cache at its latest report, in bytes.
     fn cached(&self) -> usize;
 
     fn measure(&self);

@@ -21,7 +21,7 @@ use std::time::Duration;
 const BACKOFF: Backoff = Backoff::from_millis(30, 500);
 /// After a transaction that took at least this long, the compactor pauses. It peeks at the head at this interval meanwhile.
 const SLOW_TRANSACTION: Duration = Duration::from_millis(100);
-/// A longer transaction causes no longer pause, after which another peer would take over the upload.
+/// Limits a pause to 3 s, well below the time after which another peer takes over an upload.
 const TRANSACTION_TIME_MAX: Duration = Duration::from_millis(500);
 /// The length of a pause, and of one without a new entry, as multiples of the transaction's time.
 const PAUSE_FACTOR: u32 = 6;

@@ -18,8 +18,6 @@ const CONTENTION_PERIOD: Duration = Duration::from_secs(1);
 const WARY_TURNS: u32 = 16;
 /// So does a turn that has been awaited for this long, beside which a peek costs little.
 const LONG_WAIT: Duration = Duration::from_millis(50);
-/// After a wait of this long, a turn may have a second batch.
-const VERY_LONG_WAIT: Duration = Duration::from_secs(1);
 
 #[derive(Default)]
 pub(super) struct Contention {
@@ -28,8 +26,6 @@ pub(super) struct Contention {
     /// Where the writer of an unfinished record was last found to have stalled. On full disks, the journal stays there.
     stalled_head: Option<Head>,
     wary_turns: u32,
-    /// How long the last turn was awaited.
-    waited: Duration,
 }
 
 impl Contention {
@@ -53,14 +49,9 @@ impl Contention {
 
     /// True if the turn that begins must check its copy first. It could otherwise be lost, and the next one is far away.
     pub fn begin_wary_turn(&mut self, waited: Duration) -> bool {
-        self.waited = waited;
         let is_wary = self.wary_turns > 0;
         self.wary_turns -= u32::from(is_wary);
         is_wary || waited > LONG_WAIT
-    }
-
-    pub fn are_turns_far_apart(&self) -> bool {
-        self.waited >= VERY_LONG_WAIT
     }
 
     /// Waits while another writer advances the record that is unfinished in the copy. Returns true if the head has moved.

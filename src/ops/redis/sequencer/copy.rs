@@ -102,7 +102,7 @@ impl LocalCopy {
         matches!(self.lag, Lag::Gap { .. })
     }
 
-    /// The entries of the gap, or none if reading them needs a round.
+    /// The entries of the gap. Empty if there is none, or if only a catch-up can close it.
     pub async fn read_gap(&self, journal: Journal<'_, impl Backend>) -> Result<Vec<Bytes>, Failure> {
         let Lag::Gap { head, entry: Some(last) } = &self.lag else { return Ok(Vec::new()) };
         Ok(journal.read_between(self.head(), *head, last).await?.unwrap_or_default())

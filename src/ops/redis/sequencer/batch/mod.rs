@@ -79,6 +79,8 @@ pub(super) struct Results {
     /// The batch's position, if the next request of the queue has more jobs to return before it can be refused.
     pub deferred_refusal: Option<u64>,
     pub has_upkeep_left: bool,
+    /// True if the size of its effects has ended the batch before its time was up.
+    pub has_filled_early: bool,
     pub eviction: EvictionResult,
 }
 
@@ -148,6 +150,7 @@ pub(super) async fn run(view: View<'_, '_, impl RedisBackend>, queue: &Queue, ti
         builder.results.queued.push(outcome);
         builder.serve_waiters().await;
         if builder.is_full() {
+            builder.results.has_filled_early = builder.fills_entry() && !builder.is_late();
             break;
         }
     }
@@ -236,9 +239,15 @@ impl<'s, 'a, B: RedisBackend> Builder<'s, 'a, B> {
     }
 
     fn is_full(&self) -> bool {
+        self.fills_entry() || self.reply_bytes >= SERIAL_REPLY_BYTES_MAX || self.is_late()
+    }
+
+    fn fills_entry(&self) -> bool {
         self.workspace.borrow().effect_bytes() >= self.view.env.journal.settings.fragment_bytes / 4 * 3
-            || self.reply_bytes >= SERIAL_REPLY_BYTES_MAX
-            || self.view.env.clock.now().is_none_or(|now| now >= self.deadline)
+    }
+
+    fn is_late(&self) -> bool {
+        self.view.env.clock.now().is_none_or(|now| now >= self.deadline)
     }
 
     /// Releases a hold that does not exist, and whose id is random. Two peers that run INCR in the same millisecond would otherwise

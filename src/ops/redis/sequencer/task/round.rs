@@ -32,6 +32,8 @@ use std::time::Duration;
 const REPORT_POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// A batch that has lost within this time runs once more in the same turn, instead of waiting for all other writers again.
 const SHORT_ATTEMPT: Duration = Duration::from_secs(1);
+/// A turn that has been awaited for this long has a second batch, if the first has filled its entry early.
+const LONG_QUEUE_TIME: Duration = Duration::from_secs(1);
 
 #[derive(PartialEq)]
 enum Attempt {
@@ -61,18 +63,22 @@ impl<B: RedisBackend> Sequencer<'_, B> {
         }
 
         let mut lock = None;
-        self.run_until_committed(is_current, &mut lock).await?;
+        let may_go_on = self.run_until_committed(is_current, &mut lock).await?;
 
-        // The requests that a full batch has left would otherwise wait for all other turns again.
-        mutant!(FullBatchQueuesAgain, return Ok(()));
-        if lock.is_some() && self.contention.are_turns_far_apart() && !self.queue.ready().is_empty() {
-            self.run_until_committed(false, &mut lock).await?;
+        // The remaining writes would otherwise wait for all other turns again.
+        if unless_mutant!(FullBatchQueuesAgain, may_go_on, false) && lock.is_some() && !self.is_backing_off {
+            self.read_mail();
+            if self.may_write() {
+                self.run_until_committed(false, &mut lock).await?;
+            }
         }
         Ok(())
     }
 
-    /// Runs the first requests of the queue as one batch, and again whenever another writer has come first.
-    async fn run_until_committed(&mut self, mut is_current: bool, lock: &mut Option<Locked<B>>) -> Result<(), Failure> {
+    /// Runs the first requests of the queue as one batch, and again whenever another writer has come first. Returns true if the
+    /// turn may have a second batch.
+    async fn run_until_committed(&mut self, mut is_current: bool, lock: &mut Option<Locked<B>>) -> Result<bool, Failure> {
+        let queued_at = self.env.runtime().monotonic();
         let mut discarded_bytes = 0;
         let mut lost_at = None;
         let mut has_lost_in_turn = false;
@@ -88,9 +94,10 @@ impl<B: RedisBackend> Sequencer<'_, B> {
             debug_assert_eq!(batch.base, self.copy.head(), "a batch must run again once the copy has advanced");
             if batch.record.effects.is_empty() {
                 self.finish(batch);
-                return Ok(());
+                return Ok(false);
             }
 
+            let may_go_on = batch.results.has_filled_early && began >= queued_at + LONG_QUEUE_TIME;
             let bytes: usize = batch.record.effects.iter().map(Effect::bytes).sum();
             self.waiters.suspend_timeouts(batch.results.served.keys().copied());
             let had_turn = lock.is_some();
@@ -98,7 +105,7 @@ impl<B: RedisBackend> Sequencer<'_, B> {
             let result = self.commit(batch, lock).await;
             self.waiters.resume_timeouts();
             if result? == Attempt::Done {
-                return Ok(());
+                return Ok(may_go_on);
             }
             // A lock that a long record has only just got serves the next attempt.
             if had_turn {
@@ -136,7 +143,9 @@ impl<B: RedisBackend> Sequencer<'_, B> {
             lock = Some(self.await_beside_reads(lock_head(&self.env), None).await);
         }
         mutant!(LoserRunsUnlocked, drop(lock.take()));
-        self.fill_gap().await?;
+        if attempt <= 1 {
+            self.fill_gap().await?;
+        }
 
         // Unless a notice has brought the entry to which the batch has lost, only a catch-up can tell why.
         if attempt > 1 || lost_at == Some(self.copy.position()) {
