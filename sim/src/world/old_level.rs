@@ -115,7 +115,7 @@ impl World {
 
     /// Upgrade oracle: an old level is raised only once one peer has linked with every other participant.
     pub(super) fn check_raise(&mut self, config: &RingConfig) {
-        let previous = self.ring.epochs.before(config.epoch).map(Topology::config);
+        let previous = self.predecessor_of(config.epoch).map(Topology::config);
         if config.protocol < PROTOCOL_MIN || previous.is_none_or(|previous| previous.protocol >= PROTOCOL_MIN) {
             return;
         }

@@ -68,6 +68,7 @@ impl World {
         if self.is_tentative(n, config.epoch) {
             // It may go on to the next epoch before this one is durable.
             self.ring.epochs.enter(self.nodes[n].member, config.epoch);
+            self.check_raise(config);
             if self.ring.tentative.iter().all(|known| known.config() != config) {
                 self.ring.tentative.push(topology);
             }
@@ -91,6 +92,13 @@ impl World {
         if is_newest {
             self.on_new_epoch(&topology);
         }
+    }
+
+    /// The last topology before an epoch, including one that a lone voter has left before it was durable.
+    pub(super) fn predecessor_of(&self, epoch: u64) -> Option<&Topology> {
+        let passed = self.ring.tentative.iter().rfind(|topology| topology.config().epoch + 1 == epoch);
+        let recorded = self.ring.epochs.before(epoch);
+        recorded.filter(|topology| topology.config().epoch + 1 == epoch).or(passed).or(recorded)
     }
 
     /// Whether a peer has chosen this epoch alone and would still forget it in a crash. Other sync modes have no crashes.
