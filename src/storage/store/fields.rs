@@ -167,6 +167,9 @@ impl Store {
         let slot = self.index.partition(partition).trie().get(key);
         let bytes = slot.map(|slot| location_of(slot).bytes_max());
         let mut paths = self.index.fields().stale_paths(name, key, slot.map_or(0, |slot| slot.hash));
+        if paths.is_empty() {
+            return Ok(());
+        }
         if bytes > Some(SHARED_RECORD_BYTES_MAX) {
             paths.retain(|path| *path == name.path);
         }

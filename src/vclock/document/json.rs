@@ -333,14 +333,22 @@ fn sort_and_dedup<T>(mut members: Vec<(String, T)>) -> Vec<(String, T)> {
 
 /// Appends a string as JSON text.
 pub(crate) fn write_string(string: &str, out: &mut Vec<u8>) {
-    if literal_bytes(string.as_bytes()) < string.len() {
+    if !write_literal(string.as_bytes(), out) {
         serde_json::to_writer(out, string).expect("writing to a Vec cannot fail");
-        return;
+    }
+}
+
+/// Appends UTF-8 text in quotes, and returns true, unless it needs an escape.
+#[inline]
+pub(super) fn write_literal(text: &[u8], out: &mut Vec<u8>) -> bool {
+    if literal_bytes(text) < text.len() {
+        return false;
     }
 
     out.push(b'"');
-    out.extend_from_slice(string.as_bytes());
+    out.extend_from_slice(text);
     out.push(b'"');
+    true
 }
 
 /// The length of the longest prefix that needs no escape in a JSON string.

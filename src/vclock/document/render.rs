@@ -5,7 +5,7 @@ pub(super) mod outline;
 pub(super) mod winner;
 
 use super::copies;
-use super::json::write_string;
+use super::json::{write_literal, write_string};
 use super::members::Members;
 use crate::broken::unless_mutant;
 use crate::vclock::path::segment_name;
@@ -151,7 +151,7 @@ fn with_visible<T>(
     let arrays = versions[..from].iter().filter(|version| version.is_array_above(at) && is_live(version));
     let elements = array_elements(arrays, at, last_writer_wins);
 
-    let mut visible: SmallVec<&Version, 8> = SmallVec::new();
+    let mut visible: SmallVec<&Version, 8> = SmallVec::with_capacity(if at.is_root() { versions.len() } else { 0 });
     elements.iter().chain(below.filter(|version| is_live(version))).for_each(|version| visible.push(version));
 
     // The context of a path read is these dots alone, so they must include the markers. A root read's context has them anyway.
@@ -351,7 +351,12 @@ impl Renderer {
         if self.out.last() != Some(&b'{') {
             self.out.push(b',');
         }
-        write_string(&segment_name(&segment[..segment.len() - 1]), &mut self.out);
+
+        // A path escapes only control characters, so any other name is stored as it is.
+        let name = &segment[..segment.len() - 1];
+        if !write_literal(name, &mut self.out) {
+            write_string(&segment_name(name), &mut self.out);
+        }
         self.out.push(b':');
     }
 }

@@ -256,10 +256,16 @@ impl FieldIndexes {
     }
 
     /// The paths whose rows of a key lack this hash, among the indexes that have the prefix and token of one. They share its read.
+    /// Empty if that one has the hash, since the others then get the key from their own turns.
     pub(in crate::storage) fn stale_paths(&self, name: &IndexName, key: &[u8], hash: u64) -> Vec<Path> {
         let Some((group, first)) = self.groups.get(&name.prefix).zip(self.get(name)) else { return Vec::new() };
+        let is_stale = |index: &FieldIndex| index.table.hash_of(&key[name.prefix.len()..]) != hash;
+        if !is_stale(first) {
+            return Vec::new();
+        }
+
         let related = group.indexes.iter().filter(|(_, index)| index.token == first.token && index.next_change.is_some());
-        related.filter(|(_, index)| index.table.hash_of(&key[name.prefix.len()..]) != hash).map(|(path, _)| path.clone()).collect()
+        related.filter(|(path, index)| **path == name.path || is_stale(index)).map(|(path, _)| path.clone()).collect()
     }
 
     /// Replaces the row of a key in one index, or removes it if there is no field.

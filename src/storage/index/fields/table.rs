@@ -120,9 +120,13 @@ impl<'a> Row<'a> {
 
 impl StoredRow {
     fn new(suffix: &Bytes, partition: PartitionId, hash: u64, field: &FieldTerms) -> StoredRow {
-        let terms = field.terms.iter().flat_map(|term| std::iter::once(term.len() as u8).chain(term.iter().copied()));
+        let mut terms = Vec::with_capacity(field.terms.iter().map(|term| 1 + term.len()).sum());
+        for term in &field.terms {
+            terms.push(term.len() as u8);
+            terms.extend_from_slice(term);
+        }
         let flags = u64::from(partition.0) << 1 | u64::from(field.is_exact);
-        StoredRow { suffix: suffix.clone(), hash, flags, terms: terms.collect() }
+        StoredRow { suffix: suffix.clone(), hash, flags, terms: terms.into() }
     }
 }
 

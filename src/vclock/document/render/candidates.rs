@@ -66,7 +66,12 @@ pub(in crate::vclock::document) fn candidates<'a>(versions: &[&'a Version], dept
         };
         match candidates.iter_mut().find(same) {
             Some(old) => old.versions.push(version),
-            None => candidates.push(Candidate { shape, versions: [*version].into() }),
+            None => {
+                // An object usually has all the versions.
+                let mut own = SmallVec::with_capacity(if shape == Shape::Map { versions.len() } else { 1 });
+                own.push(*version);
+                candidates.push(Candidate { shape, versions: own });
+            }
         }
     }
 

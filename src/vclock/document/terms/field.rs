@@ -34,7 +34,8 @@ impl FieldTerms {
     }
 
     pub fn of(entry: &Entry, path: &Path) -> FieldTerms {
-        let mut versions = Vec::from_iter(entry.live().iter().filter(|version| version.kind != Kind::Term));
+        let mut versions = Vec::from_iter(entry.live());
+        versions.retain(|version| version.kind != Kind::Term);
         let mut field = FieldTerms { terms: Vec::new(), is_exact: !versions.is_empty() };
 
         for at in path.ancestors().chain([path.clone()]) {
