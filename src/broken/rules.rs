@@ -1035,6 +1035,8 @@ rules! {
     OwnRefusalIsNoPreemption("own_refusal_is_no_preemption", "peer", Gate),
     /// Beside a cut link, the writers of a journal queue at its first owner, and again at the bridge.
     TurnsQueueTwice("turns_queue_twice", "peer", Gate),
+    /// A writer that waits for its turn ignores a bridge that appears meanwhile.
+    WaiterMissesBridge("waiter_misses_bridge", "peer", Gate),
     /// A record of several entries that has waited for the lock, and found the head moved, waits for it again.
     LongRecordQueuesTwice("long_record_queues_twice", "ops", Gate),
     /// A short batch that has lost in its turn waits for the lock again.
@@ -1051,6 +1053,8 @@ rules! {
     OrderKeepsFirstKeys("order_keeps_first_keys", "ops", Gate),
     /// Without hedging, a read waits for a silent owner until its timeout.
     ReadAwaitsSilentOwner("read_awaits_silent_owner", "peer", Gate),
+    /// The read before a write to all owners asks only a majority, which may include a slow disk.
+    PriorReadSparesOwner("prior_read_spares_owner", "peer", Gate),
     /// A driver sends messages and responses without waiting for the WAL.
     EffectReleasedEarly("effect_released_early", "link", Gate),
     /// While a replica reads a cold key for one round, it holds back its responses to the rounds of all partitions.

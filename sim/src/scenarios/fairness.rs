@@ -318,6 +318,29 @@ pub(super) fn long_batch_across_a_cut(seed: u64, print_trace: bool) -> Vec<Viola
     work_beside_writer(world, Port::Serial, ends, SECOND)
 }
 
+/// Peer a waits behind a long script of b when it loses its link to c, where a client then keeps writing.
+pub(super) fn cut_while_waiting(seed: u64, print_trace: bool) -> Vec<Violation> {
+    let (mut world, [a, b, c]) = start_owners(seed, print_trace, Port::Serial);
+    lose_a_race(&mut world, a, c);
+    lose_a_race(&mut world, b, c);
+    let holder = send(&mut world, Port::Serial, b, long_increment(KEY, 0, 3 * SECOND / 2));
+    wait(&mut world, MOMENT);
+    let waiter = send(&mut world, Port::Serial, a, long_increment(KEY, 1, SECOND / 2));
+    wait(&mut world, MOMENT);
+
+    sever(&mut world, a, c);
+    wait(&mut world, SECOND);
+    let writes = keep_sending(&mut world, Port::Serial, c, format!("INCR {KEY}"), 2 * SECOND);
+    world.join(holder);
+    world.join(waiter);
+    world.join(writes);
+
+    let runs = world.turns.runs.iter().filter(|run| run.request == 1).count();
+    expect(&mut world, "fairness", runs == 1, &format!("the script that has waited has run {runs} times"));
+    world.network.heal();
+    finish(world)
+}
+
 /// A client of each peer keeps writing, from before the cut until after it has healed.
 fn write_across_a_cut(seed: u64, print_trace: bool, port: Port) -> Vec<Violation> {
     let (mut world, owners) = start_owners(seed, print_trace, port);

@@ -151,6 +151,33 @@ pub(super) fn stale_owner_patches_bytes(seed: u64, print_trace: bool) -> Vec<Vio
     finish(world)
 }
 
+/// Reads are not hedged. A patch to all owners arrives while one of them syncs the put before it, and another write follows.
+pub(super) fn patch_needs_a_slow_disk(seed: u64, print_trace: bool) -> Vec<Violation> {
+    const SYNC: u64 = 2 * MOMENT;
+    let mut plan = Plan { redis: Some(RedisPlan::default()), ..transactions::plan(seed, 3) };
+    plan.tuning.hedges = false;
+    let mut world = start(plan, print_trace);
+
+    for slow in [1, 2, 1, 2] {
+        world.nodes[slow].disk_delay = SYNC;
+        put(&mut world, r#"{"user":1}"#, Expiry::Never);
+        let other = Write { key: "other".into(), change: Change::Put(Body::Bytes("1".into())), options: WriteOptions::default() };
+        world.spawn(0, async move |task| other.send(&Frontend::new(task)).await);
+
+        let began = world.time;
+        let options = WriteOptions { w: Quorum::All, ..WriteOptions::default() };
+        let patch = Write { key: KEY.into(), change: Change::Merge(r#"{"seen":1}"#.into()), options };
+        let written = world.run_task(0, async move |task| patch.send(&Frontend::new(task)).await);
+        let time = world.time - began;
+        let is_prompt = matches!(written, Some(Ok(_))) && time < 2 * SYNC;
+        expect(&mut world, "liveness", is_prompt, &format!("a patch ended as {written:?} after {time} µs"));
+
+        world.nodes[slow].disk_delay = 0;
+        wait(&mut world, 2 * SECOND);
+    }
+    finish(world)
+}
+
 /// Two clients put a document with the same context, and a third patches it.
 pub(super) fn whole_puts_race(seed: u64, print_trace: bool) -> Vec<Violation> {
     let mut world = start_peers(seed, print_trace);

@@ -4,6 +4,7 @@
 //! its majority read until its write has a majority, so each holder sees the writes of all earlier ones. No command waits for
 //! a server or a holder that is unresponsive: it is told that it may lack the lock, and runs as a transaction.
 
+mod bridging;
 mod claim;
 mod claims;
 mod cohorts;
@@ -67,6 +68,8 @@ pub(super) struct Locks {
     pub transaction_grants: Vec<LockId>,
     /// The claims that wait for this peer's first links, and so have no servers yet.
     unlinked: Vec<LockId>,
+    /// The claims that have left their queues for a new bridge, and ask again at the next tick.
+    withdrawn: Vec<LockId>,
     /// Claims from before the current epoch, which may have the servers of an earlier one.
     earlier_epochs: BTreeSet<OperationId>,
     /// The number of ticks so far. Waits are counted in these, so that a pause of this peer does not end them.
@@ -102,6 +105,7 @@ impl Locks {
             update_grants: Vec::new(),
             transaction_grants: Vec::new(),
             unlinked: Vec::new(),
+            withdrawn: Vec::new(),
             earlier_epochs: BTreeSet::new(),
             ticks: 0,
             next_tick_ms: None,
@@ -232,15 +236,7 @@ impl Locks {
     #[inline]
     pub fn unlock(&mut self, cx: &mut Cx<'_>, id: LockId, commands: u32) {
         let Some(claim) = self.claims.remove(&OperationId(id.0)) else { return };
-        for server in &claim.servers[..claim.asked] {
-            for name in &claim.names {
-                if *server == cx.cluster.me() {
-                    self.server.release(*server, id, *name);
-                } else {
-                    self.unsent.message_to(*server).releases.push((id, *name));
-                }
-            }
-        }
+        self.release(cx.cluster, id, &claim);
 
         match claim.waiting {
             Some(PendingCall::Locked(to)) => {
@@ -256,6 +252,20 @@ impl Locks {
             }
             None if claim.is_ordered || !claim.is_counted => {}
             None => self.unordered_commands += u64::from(commands),
+        }
+    }
+
+    /// Leaves the queues of all servers that a claim has asked.
+    #[inline]
+    fn release(&mut self, cluster: &Cluster, id: LockId, claim: &Claim) {
+        for server in &claim.servers[..claim.asked] {
+            for name in &claim.names {
+                if *server == cluster.me() {
+                    self.server.release(*server, id, *name);
+                } else {
+                    self.unsent.message_to(*server).releases.push((id, *name));
+                }
+            }
         }
     }
 
@@ -358,6 +368,7 @@ impl Locks {
         }
 
         self.ticks += 1;
+        self.move_turns_to_bridges(cx);
         self.renew_working_holders(cx.health(), is_proposing);
 
         // A renewal is passed on at once, because waiters have little patience while an owner is down.

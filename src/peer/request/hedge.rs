@@ -86,7 +86,7 @@ impl Requests {
         }
     }
 
-    fn ask_next_owner(&mut self, cx: &mut Cx<'_>, id: OperationId) {
+    pub(super) fn ask_next_owner(&mut self, cx: &mut Cx<'_>, id: OperationId) {
         match self.operations.get_mut(&id).map(|operation| &mut operation.machine) {
             Some(Machine::Read { read, .. }) => read.query_next_owner(id, cx.now.monotonic_ms, cx.outgoing.messages()),
             Some(Machine::Forward(forwarding)) if !forwarding.is_write() => _ = self.forward_to_next(cx, id),

@@ -67,6 +67,7 @@ pub const DIRECTED: &[Directed] = &[
         run: fairness::full_batch_after_a_long_wait,
         detects: &[Rule::FullBatchQueuesAgain],
     },
+    Directed { name: "a link is cut while a writer waits", run: fairness::cut_while_waiting, detects: &[Rule::WaiterMissesBridge] },
     Directed { name: "a notice follows a gap", run: fairness::notice_follows_a_gap, detects: &[Rule::GapNeedsRound] },
     Directed { name: "a writer joins two that take turns", run: fairness::writer_joins_turns, detects: &[Rule::StaleAppendQueues] },
     Directed {
@@ -1485,6 +1486,7 @@ pub const DIRECTED: &[Directed] = &[
         run: values::short_lived_field_is_patched,
         detects: &[Rule::FieldTakesKeyExpiry],
     },
+    Directed { name: "a patch needs a slow disk", run: values::patch_needs_a_slow_disk, detects: &[Rule::PriorReadSparesOwner] },
     Directed { name: "a stale owner patches bytes", run: values::stale_owner_patches_bytes, detects: &[Rule::PatchDiscardsBytes] },
     Directed {
         name: "two whole puts have one context",
