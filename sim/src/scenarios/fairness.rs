@@ -329,9 +329,9 @@ pub(super) fn cut_while_waiting(seed: u64, print_trace: bool) -> Vec<Violation> 
     wait(&mut world, MOMENT);
 
     sever(&mut world, a, c);
-    wait(&mut world, SECOND);
-    let writes = keep_sending(&mut world, Port::Serial, c, format!("INCR {KEY}"), 2 * SECOND);
     world.join(holder);
+    wait(&mut world, MOMENT);
+    let writes = keep_sending(&mut world, Port::Serial, c, format!("INCR {KEY}"), SECOND);
     world.join(waiter);
     world.join(writes);
 

@@ -5,11 +5,11 @@
 //! Writes need no hedging, because they go to all owners at once and wait for W acks.
 
 use super::Requests;
-use super::operation::Machine;
+use super::operation::{Machine, ReplyTo};
 use crate::broken::mutant;
 use crate::coordinator::{RankedOwners, ReadTargets, Responsiveness};
 use crate::limits::READ_FALLBACKS_MAX;
-use crate::message::{Fetch, FetchMode, OperationId};
+use crate::message::{Fetch, FetchMode, OperationId, Quorum};
 use crate::peer::PeerMessage;
 use crate::peer::cluster::Cluster;
 use crate::peer::cluster::health::Criterion;
@@ -86,7 +86,20 @@ impl Requests {
         }
     }
 
-    pub(super) fn ask_next_owner(&mut self, cx: &mut Cx<'_>, id: OperationId) {
+    /// Asks all owners, if a read precedes a write to all. That will wait for the slowest disk, so the read should not do so too.
+    pub(super) fn widen_prior_read(&mut self, cx: &mut Cx<'_>, id: OperationId, to: ReplyTo) {
+        mutant!(PriorReadSparesOwner, return);
+        if let ReplyTo::Write(write) = to
+            && let Some(Machine::PendingWrite(pending)) = self.operations.get(&write).map(|operation| &operation.machine)
+            && pending.quorum == Quorum::All
+        {
+            for _ in 0..cx.cluster.owners_of(pending.partition).len() {
+                self.ask_next_owner(cx, id);
+            }
+        }
+    }
+
+    fn ask_next_owner(&mut self, cx: &mut Cx<'_>, id: OperationId) {
         match self.operations.get_mut(&id).map(|operation| &mut operation.machine) {
             Some(Machine::Read { read, .. }) => read.query_next_owner(id, cx.now.monotonic_ms, cx.outgoing.messages()),
             Some(Machine::Forward(forwarding)) if !forwarding.is_write() => _ = self.forward_to_next(cx, id),

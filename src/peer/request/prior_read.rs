@@ -5,7 +5,7 @@ use super::operation::{Caller, Machine, PendingWrite, ReadParams, ReplyTo};
 use super::read_mode::ReadMode;
 use crate::broken::unless_mutant;
 use crate::coordinator::Intent;
-use crate::message::{Failure, FailureKind, OperationId, Quorum};
+use crate::message::{Failure, FailureKind, OperationId};
 use crate::peer::cluster::Cluster;
 use crate::peer::env::Cx;
 use crate::peer::outgoing::abandoned;
@@ -92,12 +92,10 @@ impl Requests {
         let deadline_ms =
             if kind == PriorRead::Optional { caller.deadline_ms.midpoint(cx.now.monotonic_ms) } else { caller.deadline_ms };
 
-        let needs_all_owners = unless_mutant!(PriorReadSparesOwner, pending.quorum == Quorum::All, false);
         let write = self.suspend(cx, caller, PendingWrite { caught_up: Some((extent, kind)), ..pending });
-        let id = cx.next_operation_id();
         let params = ReadParams {
             to: ReplyTo::Write(write),
-            id,
+            id: cx.next_operation_id(),
             deadline_ms,
             partition,
             key,
@@ -111,11 +109,6 @@ impl Requests {
             precedes_write: true,
         };
         self.begin_read(cx, replica, params);
-
-        // The write will wait for the slowest disk, so its read should not do so too.
-        if needs_all_owners {
-            cx.cluster.owners_of(partition).iter().for_each(|_| self.ask_next_owner(cx, id));
-        }
     }
 
     /// Resumes a write after its wait for a read or the disk, unless its client has given it up meanwhile.

@@ -86,6 +86,7 @@ impl Requests {
         if let Outcome::Done(merged) = outcome {
             self.finish_read(cx, replica, id, &merged);
         } else {
+            self.widen_prior_read(cx, id, to);
             self.plan_hedge(cx, id);
         }
     }
