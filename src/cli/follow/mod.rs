@@ -31,6 +31,8 @@ use tokio::sync::{Notify, Semaphore, watch};
 use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 
 const ROUND_INTERVAL: Duration = Duration::from_secs(1);
+/// During a long round, the follower commits whenever its oldest part has advanced by this much.
+const COMMIT_STEP_MS: u64 = 250;
 /// A part gives up after this long, and tries again in the next round, perhaps with a new client.
 const PATIENCE_SECONDS: u32 = 3;
 /// The partitions that catch up at a time, and those that are listed at a time. Each holds a page of about 1 MiB.
@@ -46,15 +48,16 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Keys that are followed together.
 pub(super) trait Part {
-    /// Passes on every write that was acknowledged before the call. It is called again after a failure of a cluster.
-    async fn catch_up(&mut self) -> Result<(), Stop>;
+    /// Passes on every write that was acknowledged before its turn came, and returns the [time](Follower::now_ms) of that. It is
+    /// called again after a failure of a cluster.
+    async fn catch_up(&mut self) -> Result<u64, Stop>;
 }
 
 /// The directory or the cluster that gets the changes.
 pub(super) trait Destination {
     /// Called before each round.
     async fn check(&self) -> Result<(), Exit>;
-    /// Called after each round. Makes the progress of the parts durable.
+    /// Called at least once in each round. Makes the progress of the parts durable.
     async fn commit(&self, checkpoint: Checkpoint) -> Result<(), Stop>;
 }
 
@@ -204,6 +207,11 @@ impl Follower {
         self.progress.suspend(|| output::eprint_line(format!("note: {text}")));
     }
 
+    /// The earliest that the source's clock can show, in Unix milliseconds.
+    pub fn now_ms(&self) -> u64 {
+        self.source.clock().earliest_ms()
+    }
+
     /// True until all parts have been listed for the first time.
     pub fn is_new(&self) -> bool {
         self.as_of_ms.get() == 0
@@ -221,10 +229,9 @@ impl Follower {
         async move {
             loop {
                 began.changed().await.expect("the sender outlives the parts");
-                let began_ms = self.source.clock().earliest_ms();
                 match part.catch_up().await {
-                    Ok(()) => {
-                        rounds.as_of_ms.borrow_mut()[index] = began_ms;
+                    Ok(as_of_ms) => {
+                        rounds.as_of_ms.borrow_mut()[index] = as_of_ms;
                         rounds.advanced.notify_one();
                     }
                     Err(Stop::Exit(Exit { code: Exit::UNAVAILABLE, message })) => self.on_outage(message),
@@ -252,15 +259,21 @@ impl Follower {
     }
 
     async fn run_round(&self, rounds: &Rounds, destination: &impl Destination, end: Instant) -> Result<(), Stop> {
-        let oldest_ms = || rounds.as_of_ms.borrow().iter().copied().min().unwrap_or(0);
-        let began_ms = self.source.clock().earliest_ms();
+        let began_ms = self.now_ms();
         rounds.began.send_replace(());
-        while oldest_ms() < began_ms && timeout_at(end, rounds.advanced.notified()).await.is_ok() {}
+        loop {
+            let is_late = timeout_at(end, rounds.advanced.notified()).await.is_err();
+            let as_of_ms = rounds.as_of_ms.borrow().iter().copied().min().unwrap_or(0);
+            let is_over = is_late || as_of_ms >= began_ms;
 
-        let as_of_ms = oldest_ms();
-        destination.commit(Checkpoint { as_of_ms, time_ms: self.source.clock().latest_ms() + 1 }).await?;
-        self.as_of_ms.set(as_of_ms);
-        Ok(())
+            if is_over || as_of_ms >= self.as_of_ms.get() + COMMIT_STEP_MS {
+                destination.commit(Checkpoint { as_of_ms, time_ms: self.source.clock().latest_ms() + 1 }).await?;
+                self.as_of_ms.set(as_of_ms);
+            }
+            if is_over {
+                return Ok(());
+            }
+        }
     }
 
     /// Until the first listing has ended, this counts from the start.
@@ -269,7 +282,7 @@ impl Follower {
     }
 
     fn lag_ms(&self) -> u64 {
-        self.source.clock().earliest_ms().saturating_sub(self.reported_ms())
+        self.now_ms().saturating_sub(self.reported_ms())
     }
 
     fn show_progress(&self, rounds: &Rounds) -> Result<(), Exit> {

@@ -149,17 +149,18 @@ impl<'a> MirroredPartition<'a> {
 }
 
 impl Part for MirroredPartition<'_> {
-    async fn catch_up(&mut self) -> Result<(), Stop> {
+    async fn catch_up(&mut self) -> Result<u64, Stop> {
         sleep_until(self.quiet_until).await;
         let Mirror { follower, state, .. } = self.mirror;
 
         for _ in 0..LOSSES_MAX {
             let turns = if self.copy.cursor().is_empty() { &follower.listings } else { &follower.catch_ups };
             let turn = turns.acquire().await;
+            let as_of_ms = follower.now_ms();
             self.read_pages().await?;
             let _turn = (self.pending_bytes > WAITING_BYTES_MAX).then_some(turn);
             if self.pending.is_empty() && !self.is_unsaved && state.position(self.number).unsettled.is_empty() {
-                return Ok(());
+                return Ok(as_of_ms);
             }
 
             let cursor = self.copy.cursor().clone();
@@ -173,7 +174,7 @@ impl Part for MirroredPartition<'_> {
             if self.write_pending().await? == 0 {
                 state.set_position(self.number, Position { cursor, unsettled: Vec::new() });
                 self.is_unsaved = false;
-                return Ok(());
+                return Ok(as_of_ms);
             }
         }
         Err(Failure::new(FailureKind::Unavailable, "a large object keeps being replaced before it can be copied").into())

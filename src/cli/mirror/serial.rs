@@ -111,9 +111,10 @@ impl<'a> MirroredSerial<'a> {
 }
 
 impl Part for MirroredSerial<'_> {
-    async fn catch_up(&mut self) -> Result<(), Stop> {
+    async fn catch_up(&mut self) -> Result<u64, Stop> {
         let Mirror { follower, target, filter, .. } = self.mirror;
         sleep_until(self.paused_until).await;
+        let as_of_ms = follower.now_ms();
         self.copies.catch_up(follower, filter).await?;
 
         let is_first = self.libraries.is_none();
@@ -131,7 +132,7 @@ impl Part for MirroredSerial<'_> {
         let began = Instant::now();
         self.write_databases().await?;
         self.paused_until = if is_first { began } else { began + WRITE_SHARE * began.elapsed() };
-        Ok(())
+        Ok(as_of_ms)
     }
 }
 

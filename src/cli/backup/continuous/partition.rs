@@ -62,8 +62,8 @@ impl<'a> RecordedPartition<'a> {
         }
     }
 
-    /// Records pages until the copy closes.
-    async fn read_pages(&mut self) -> Result<(), Stop> {
+    /// Records pages until the copy closes. Returns the time at which its turn came.
+    async fn read_pages(&mut self) -> Result<u64, Stop> {
         let Session { follower, base_listings, recorder, .. } = self.session;
         let is_due = !self.copy.cursor().is_empty() && recorder.borrow().is_listing_due(self.number);
         let _turn = match is_due.then(|| base_listings.try_acquire().ok()).flatten() {
@@ -75,12 +75,13 @@ impl<'a> RecordedPartition<'a> {
             None => follower.catch_ups.acquire().await.expect("it is never closed"),
         };
 
+        let as_of_ms = follower.now_ms();
         self.copy.reopen();
         loop {
             let sent = Instant::now();
             match self.copy.next(&follower.source.client()).await {
                 Ok(Some(page)) => self.record(page, sent).await?,
-                Ok(None) => return Ok(()),
+                Ok(None) => return Ok(as_of_ms),
                 Err(failure) => {
                     self.copy.resume(self.copy.cursor().clone());
                     return Err(failure.into());
@@ -192,9 +193,9 @@ impl<'a> RecordedPartition<'a> {
 }
 
 impl Part for RecordedPartition<'_> {
-    async fn catch_up(&mut self) -> Result<(), Stop> {
+    async fn catch_up(&mut self) -> Result<u64, Stop> {
         self.losses = 0;
-        self.read_pages().await?;
+        let as_of_ms = self.read_pages().await?;
         while !self.await_downloads().await? {
             self.read_pages().await?;
         }
@@ -204,7 +205,7 @@ impl Part for RecordedPartition<'_> {
             recorder.push(&LogRecord::Closed(self.number))?;
             recorder.set_position(self.number, Position { cursor: self.copy.cursor().clone(), unsettled: Vec::new() });
         }
-        Ok(())
+        Ok(as_of_ms)
     }
 }
 

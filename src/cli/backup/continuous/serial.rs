@@ -72,8 +72,9 @@ impl<'a> RecordedSerial<'a> {
 }
 
 impl Part for RecordedSerial<'_> {
-    async fn catch_up(&mut self) -> Result<(), Stop> {
+    async fn catch_up(&mut self) -> Result<u64, Stop> {
         let Session { follower, filter, recorder, .. } = self.session;
+        let as_of_ms = follower.now_ms();
         self.copies.catch_up(follower, filter).await?;
         // The first writes of a database then arrive as records, which have times.
         for database in filter.databases().filter(|_| !self.copies.is_partial) {
@@ -82,13 +83,15 @@ impl Part for RecordedSerial<'_> {
 
         let part = follower.source.partitions;
         if !recorder.borrow().is_listing_due(part) {
-            return Ok(self.record_changes(false)?);
+            self.record_changes(false)?;
+            return Ok(as_of_ms);
         }
 
         let parts = Vec::from_iter(self.unused_partitions.iter().copied().chain([part]));
         parts.iter().try_for_each(|part| self.session.push(&LogRecord::Listing(*part)))?;
         self.record_changes(true)?;
-        Ok(parts.iter().try_for_each(|part| self.session.push(&LogRecord::Closed(*part)))?)
+        parts.iter().try_for_each(|part| self.session.push(&LogRecord::Closed(*part)))?;
+        Ok(as_of_ms)
     }
 }
 
