@@ -48,6 +48,8 @@ mod membership;
 
 pub mod message;
 
+mod filter;
+
 #[cfg(feature = "server")]
 mod serial;
 

@@ -148,6 +148,10 @@ pub const ROUND_BYTES_MAX: usize = FRAME_BYTES_MAX - (2 << 20);
 pub(crate) const RECEIPT_BYTES_MAX: usize = 4 << 10;
 /// Size of all such replies of a partition.
 pub(crate) const RECEIPTS_BYTES_MAX: usize = 1 << 20;
+/// A request can be repeated with its idempotency key for this long (milliseconds). Its two records take memory until then.
+pub const IDEMPOTENCY_MS: u64 = 10 * 60_000;
+/// Length of an idempotency key. Only its digest is stored.
+pub(crate) const IDEMPOTENCY_KEY_BYTES_MAX: usize = 255;
 /// Unanswered writes of a partition, with or without their replies. All must fit a frame beside a round.
 pub(crate) const RECEIPTS_MAX: usize = 2 * REQUESTS_IN_FLIGHT_MAX;
 /// The receipts of a peer are dropped once it has sent nothing for this long (milliseconds). None of its attempts is alive then.

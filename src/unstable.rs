@@ -62,6 +62,7 @@ pub mod message {
     pub use crate::message::forwarding::{ForwardBody, ForwardMessage};
     pub use crate::message::gossip::{Gossip, MemberRecord, Rank};
     pub use crate::message::heartbeat::{Heartbeat, Stage};
+    pub use crate::message::idempotency::RecordId;
     pub use crate::message::key_group::{KeyGroup, ObjectChanges};
     pub use crate::message::lock::{LockId, LockMessage, LockNeed, LockRequest, LockedCall};
     pub use crate::message::manifest::{INTERNAL_PREFIX, InternalKey, Manifest, is_internal_key};
@@ -179,11 +180,12 @@ pub mod auth {
 }
 
 pub mod ops {
+    pub use crate::ops::claim::Claim;
     pub use crate::ops::journal::JournalSettings;
     pub use crate::ops::patch::{Patch, PatchError};
     pub use crate::ops::{
-        Backend, Change, Filter, FilterError, Guard, Lookup, Match, PrefixDelete, Projection, Range, Read, RenewalError, Runtime,
-        Scan, Swap, Verdict, Walk, Write, WriteOptions,
+        Append, Backend, Change, Filter, FilterError, Guard, Lookup, Match, PrefixDelete, Projection, Range, Read, RenewalError,
+        Runtime, Scan, Swap, Verdict, Walk, Write, WriteOptions,
     };
 }
 

@@ -1,8 +1,10 @@
 //! Tests of the HTTP frontend.
 
 mod access;
+mod amendments;
 mod conditional;
 mod generated_client;
+mod idempotency;
 mod nulls;
 mod objects;
 mod proxy;

@@ -1,10 +1,12 @@
 // A client for henge's documents over HTTP, to be copied into an application. It needs only Node.js 26.
 //
-// It fails over between peers, and follows the retry rules at the end of "Errors" in docs/use/http.md. Each request opens its own
-// connection: a kept one may have been closed by the peer, which would leave the outcome of an increment unknown. That rules out
-// `fetch`, which would also remove the keys "." and ".." from a URL. As always with JSON.parse, integers above 2^53 are rounded.
+// It repeats a failed request at the next peer. Each write that could count twice has an Idempotency-Key, and so needs a majority of
+// its key's owners. Puts, deletes and changes of sets do without, so that they also work during a network partition.
+//
+// It avoids `fetch`, which would remove the keys "." and ".." from a URL. As always with JSON.parse, integers above 2^53 are rounded.
 
 import { Buffer } from "node:buffer";
+import { randomUUID } from "node:crypto";
 import http from "node:http";
 import https from "node:https";
 import { text } from "node:stream/consumers";
@@ -22,8 +24,7 @@ import { text } from "node:stream/consumers";
 /**
  * A failed request. `status` is undefined without a response, and `problem` is henge's description of the error, if any.
  *
- * If `outcomeUnknown` is true, the write may have taken effect or may still do so. That can also hold for a 412, since a repeated
- * transaction fails its own condition if the first attempt has applied.
+ * If `outcomeUnknown` is true, the write may have taken effect or may still do so.
  */
 export class HengeError extends Error {
   /**
@@ -64,7 +65,7 @@ export class Client {
    * @returns {Promise<Siblings>}
    */
   async get(key) {
-    return this.#request("GET", `${documentPath(key)}?siblings`, { repeatable: true });
+    return this.#request("GET", `${documentPath(key)}?siblings`);
   }
 
   /**
@@ -74,7 +75,7 @@ export class Client {
    * @param {string} [context]
    */
   async put(key, value, context) {
-    await this.#request("PUT", documentPath(key), { body: value, context, repeatable: true });
+    await this.#request("PUT", documentPath(key), { body: value, context });
   }
 
   /**
@@ -97,17 +98,39 @@ export class Client {
    * @param {string} [context]
    */
   async delete(key, context) {
-    await this.#request("DELETE", documentPath(key), { context, repeatable: true });
+    await this.#request("DELETE", documentPath(key), { context });
   }
 
   /**
-   * Adds to the counter at a path, such as ["views"]. It is never repeated once its outcome is unknown.
+   * Adds to the counter at a path, such as ["views"].
    * @param {Key} key
    * @param {number} amount
    * @param {{ path?: string[] }} options
    */
   async increment(key, amount = 1, { path } = {}) {
-    await this.#request("POST", documentPath(key, path), { body: { increment: amount }, repeatable: false });
+    await this.#request("POST", documentPath(key, path), { body: { increment: amount }, once: true });
+  }
+
+  /**
+   * Applies a merge patch, and returns the new document.
+   * `when` has conditions like those of `scan`. If one is false, it throws an error with status 412.
+   * @param {Key} key
+   * @param {unknown} patch
+   * @param {{ when?: string[] }} options
+   */
+  async patch(key, patch, { when = [] } = {}) {
+    return this.#request("PATCH", documentPath(key) + returning(when), { body: patch, once: true });
+  }
+
+  /**
+   * Appends to the array at a path, and returns that array. `when` is as for `patch`.
+   * @param {Key} key
+   * @param {string[]} path
+   * @param {unknown} element
+   * @param {{ when?: string[] }} options
+   */
+  async append(key, path, element, { when = [] } = {}) {
+    return this.#request("POST", documentPath(key, path) + returning(when), { body: { append: [element] }, once: true });
   }
 
   /**
@@ -117,7 +140,7 @@ export class Client {
    */
   async changeSet(key, { add = [], remove = [], path }) {
     const body = { add: add.map(keyToJson), remove: remove.map(keyToJson) };
-    await this.#request("POST", documentPath(key, path), { body, repeatable: true });
+    await this.#request("POST", documentPath(key, path), { body });
   }
 
   /**
@@ -134,20 +157,17 @@ export class Client {
    * @returns {AsyncGenerator<[Key, any[]]>}
    */
   async *scan(prefix, { where = [], order, reverse = false, fields = [], pageSize = 100 } = {}) {
-    let target = `${filterPath(prefix, where)}&values&reverse=${reverse}&limit=${pageSize}`;
+    let target = `${filterPath(prefix, where)}&siblings&reverse=${reverse}&limit=${pageSize}`;
     if (order !== undefined) target += `&order=${percentEncode(order)}`;
     if (fields.length > 0) target += `&fields=${percentEncode(fields.join(","))}`;
 
-    // The empty path keeps the whole document.
-    const paths = fields.length > 0 ? fields.map(namesOf) : [[]];
     for await (const page of this.#pages("GET", target)) {
       for (const entry of page.entries) {
-        const kinds = [entry.kind, entry.conflict_kinds].flat(2);
-        if (kinds.includes("bytes") || kinds.includes("object")) continue;
+        const { status, problem } = entry;
+        if (status === 409) continue;
+        if (problem) throw new HengeError(problem.detail, { status, problem, outcomeUnknown: false });
         const key = typeof entry.key === "string" ? entry.key : Buffer.from(entry.key.base64, "base64");
-        // A page lists conflicts field by field, so whole documents take another read. The key may be gone by then.
-        const values = entry.conflicts ? (await this.get(key)).values.map((value) => cut(value, paths)) : [entry.value];
-        if (values.length > 0) yield [key, values];
+        yield [key, entry.values];
       }
     }
   }
@@ -177,15 +197,11 @@ export class Client {
 
   /**
    * Runs all of the operations or none, and returns henge's response. A false condition throws an error with status 412.
-   *
-   * Set `guarded` only if the transaction makes one of its own conditions false, as by creating a key with `if_absent`. It then
-   * cannot apply twice, and is repeated if its outcome is unknown.
    * @param {{ key: Key, [member: string]: unknown }[]} operations
-   * @param {{ guarded?: boolean }} options
    */
-  async transact(operations, { guarded = false } = {}) {
+  async transact(operations) {
     const body = { operations: operations.map((operation) => ({ ...operation, key: keyToJson(operation.key) })) };
-    return this.#request("POST", "/transact", { body, repeatable: guarded });
+    return this.#request("POST", "/transact", { body, once: true });
   }
 
   /**
@@ -195,24 +211,25 @@ export class Client {
   async *#pages(method, target) {
     // A page may be empty although more follow.
     while (target !== null) {
-      const page = await this.#request(method, target, { repeatable: true });
+      const page = await this.#request(method, target);
       yield page;
       target = page.next ?? null;
     }
   }
 
   /**
-   * Tries each peer at most once. After an unknown outcome, only a `repeatable` request goes on to the next.
+   * Tries each peer at most once. With `once`, the attempts share an idempotency key.
    * @param {string} method
    * @param {string} path
-   * @param {{ body?: unknown, context?: string, repeatable: boolean }} options
+   * @param {{ body?: unknown, context?: string, once?: boolean }} options
    * @returns {Promise<any>}
    */
-  async #request(method, path, { body, context, repeatable }) {
+  async #request(method, path, { body, context, once = false } = {}) {
     const json = JSON.stringify(body);
     /** @type {Record<string, string>} */
     const headers = {};
     if (json !== undefined) headers["Content-Type"] = "application/json";
+    if (once) headers["Idempotency-Key"] = randomUUID();
     if (context) headers["Henge-Context"] = context;
     if (this.#token) headers.Authorization = `Bearer ${this.#token}`;
 
@@ -227,10 +244,10 @@ export class Client {
         const isPeerAtFault = error.status === undefined || error.status >= 500;
         if (isPeerAtFault) this.#preferred = (index + 1) % this.#peers.length;
 
-        // A later refusal does not undo an earlier attempt.
-        wasUnknown ||= error.outcomeUnknown;
+        // A later refusal does not undo an earlier attempt. But with a key, a 412 is the response to all of them.
+        wasUnknown = (wasUnknown || error.outcomeUnknown) && !(once && error.status === 412);
         error.outcomeUnknown = wasUnknown && method !== "GET";
-        if (!isPeerAtFault || attempt === this.#peers.length - 1 || (wasUnknown && !repeatable)) throw error;
+        if (!isPeerAtFault || attempt === this.#peers.length - 1) throw error;
       }
     }
   }
@@ -278,37 +295,17 @@ function documentPath(key, path = []) {
   return `/doc/${percentEncode(key)}${path.map((name) => `/${percentEncode(name)}`).join("")}`;
 }
 
+/** @param {string[]} when */
+function returning(when) {
+  return `?return${when.map((condition) => `&if=${percentEncode(condition)}`).join("")}`;
+}
+
 /**
  * @param {Key} prefix
  * @param {string[]} where
  */
 function filterPath(prefix, where) {
   return `/keys?prefix=${percentEncode(prefix)}${where.map((condition) => `&where=${percentEncode(condition)}`).join("")}`;
-}
-
-/**
- * The names of a dotted path, in which \. is a dot, \\ a backslash and \e the empty name.
- * @param {string} path
- */
-function namesOf(path) {
-  const names = path.trim().match(/(?:\\.|[^.\\])+/g) ?? [];
-  return names.map((name) => (name === "\\e" ? "" : name.replace(/\\(.)/g, "$1")));
-}
-
-/**
- * Keeps only these paths, as `fields` does in a page. An array is kept whole.
- * @param {any} value
- * @param {string[][]} paths
- * @returns {any}
- */
-function cut(value, paths) {
-  const isWhole = (/** @type {string[]} */ path) => path.length === 0;
-  if (paths.some(isWhole) || !(value instanceof Object) || Array.isArray(value)) return value;
-  const kept = Object.entries(value).flatMap(([name, member]) => {
-    const below = paths.filter(([first]) => first === name).map((path) => path.slice(1));
-    return below.some(isWhole) || (below.length > 0 && member instanceof Object) ? [[name, cut(member, below)]] : [];
-  });
-  return Object.fromEntries(kept);
 }
 
 /** @param {Key} key */

@@ -1,18 +1,18 @@
 """A client for henge's documents over HTTP, to be copied into an application. It needs only Python 3.11.
 
-It fails over between peers, and follows the retry rules at the end of "Errors" in docs/use/http.md. Each request opens its own
-connection: a kept one may have been closed by the peer, which would leave the outcome of an increment unknown.
+It repeats a failed request at the next peer. Each write that could count twice has an Idempotency-Key, and so needs a majority of
+its key's owners. Puts, deletes and changes of sets do without, so that they also work during a network partition.
 """
 
 import base64
 import json
-import re
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import closing
 from dataclasses import dataclass
 from http.client import HTTPConnection, HTTPException, HTTPSConnection
 from typing import Any
 from urllib.parse import quote, urlencode, urlsplit
+from uuid import uuid4
 
 Key = str | bytes
 Json = Any
@@ -32,8 +32,7 @@ class Siblings:
 class HengeError(Exception):
     """A failed request. `status` is None without a response, and `problem` is henge's description of the error, if any.
 
-    If `outcome_unknown` is true, the write may have taken effect or may still do so. That can also hold for a 412, since a
-    repeated transaction fails its own condition if the first attempt has applied.
+    If `outcome_unknown` is true, the write may have taken effect or may still do so.
     """
 
     def __init__(self, message: str, status: int | None = None, problem: Json = None, *, outcome_unknown: bool = False) -> None:
@@ -59,12 +58,12 @@ class Client:
 
     def get(self, key: Key) -> Siblings:
         """Reads all concurrent values of a key, as whole documents."""
-        found = self._request("GET", _document(key) + "?siblings", repeatable=True)
+        found = self._request("GET", _document(key) + "?siblings")
         return Siblings(found["values"], found["context"], found.get("etag"))
 
     def put(self, key: Key, value: Json, context: str | None = None) -> None:
         """Stores a document. With the context of a read, writes that the read has not seen are kept as siblings."""
-        self._request("PUT", _document(key), _encode(value), context, repeatable=True)
+        self._request("PUT", _document(key), _encode(value), context)
 
     def update(self, key: Key, merge: Callable[[list[Json]], Json]) -> Json:
         """Replaces a key's siblings by `merge(siblings)`, and returns that. A concurrent write becomes a new sibling.
@@ -78,15 +77,26 @@ class Client:
 
     def delete(self, key: Key, context: str | None = None) -> None:
         """Deletes a key or, with the context of a read, only the values of that read."""
-        self._request("DELETE", _document(key), context=context, repeatable=True)
+        self._request("DELETE", _document(key), context=context)
 
     def increment(self, key: Key, amount: int = 1, *, path: Sequence[str] = ()) -> None:
-        """Adds to the counter at a path, such as ["views"]. It is never repeated once its outcome is unknown."""
-        self._request("POST", _document(key, path), _encode({"increment": amount}), repeatable=False)
+        """Adds to the counter at a path, such as ["views"]."""
+        self._request("POST", _document(key, path), _encode({"increment": amount}), once=True)
+
+    def patch(self, key: Key, patch: Json, *, when: Iterable[str] = ()) -> Json:
+        """Applies a merge patch, and returns the new document.
+
+        `when` has conditions like those of `scan`. If one is false, it raises an error with status 412.
+        """
+        return self._request("PATCH", _document(key) + _returning(when), _encode(patch), once=True)
+
+    def append(self, key: Key, path: Sequence[str], element: Json, *, when: Iterable[str] = ()) -> Json:
+        """Appends to the array at a path, and returns that array. `when` is as for `patch`."""
+        return self._request("POST", _document(key, path) + _returning(when), _encode({"append": [element]}), once=True)
 
     def change_set(self, key: Key, *, add: Sequence[Key] = (), remove: Sequence[Key] = (), path: Sequence[str] = ()) -> None:
         """Adds and removes members of the set at a path."""
-        self._request("POST", _document(key, path), _encode({"add": add, "remove": remove}), repeatable=True)
+        self._request("POST", _document(key, path), _encode({"add": add, "remove": remove}))
 
     def scan(
         self,
@@ -108,24 +118,20 @@ class Client:
         not a snapshot.
         """
         fields = _strings("fields", fields)
-        query = [*_filter(prefix, where), ("values", "true"), ("reverse", str(reverse).lower()), ("limit", str(page_size))]
+        query = [*_filter(prefix, where), ("siblings", "true"), ("reverse", str(reverse).lower()), ("limit", str(page_size))]
         if order is not None:
             query.append(("order", order))
         if fields:
             query.append(("fields", ",".join(fields)))
 
-        # The empty path keeps the whole document.
-        paths = [_names(field) for field in fields] or [[]]
         for page in self._pages("GET", "/keys?" + urlencode(query)):
             for entry in page["entries"]:
-                kinds = {entry.get("kind")}.union(*entry.get("conflict_kinds", []))
-                if kinds & {"bytes", "object"}:
+                if entry["status"] == 409:
                     continue
+                if "problem" in entry:
+                    raise HengeError(entry["problem"]["detail"], entry["status"], entry["problem"])
                 key = entry["key"] if isinstance(entry["key"], str) else base64.b64decode(entry["key"]["base64"])
-                # A page lists conflicts field by field, so whole documents take another read. The key may be gone by then.
-                values = [_cut(value, paths) for value in self.get(key).values] if "conflicts" in entry else [entry["value"]]
-                if values:
-                    yield key, values
+                yield key, entry["values"]
 
     def count(self, prefix: Key, *, where: Iterable[str] = ()) -> int:
         """The number of keys with this prefix that meet the conditions, which are those of `scan`. It is not a snapshot."""
@@ -140,13 +146,9 @@ class Client:
         """
         return sum(page["deleted"] for page in self._pages("DELETE", "/keys?" + urlencode({"prefix": prefix})))
 
-    def transact(self, operations: Sequence[Mapping[str, Json]], *, guarded: bool = False) -> Json:
-        """Runs all of the operations or none, and returns henge's response. A false condition raises an error with status 412.
-
-        Set `guarded` only if the transaction makes one of its own conditions false, as by creating a key with `if_absent`. It
-        then cannot apply twice, and is repeated if its outcome is unknown.
-        """
-        return self._request("POST", "/transact", _encode({"operations": operations}), repeatable=guarded)
+    def transact(self, operations: Sequence[Mapping[str, Json]]) -> Json:
+        """Runs all of the operations or none, and returns henge's response. A false condition raises an error with status 412."""
+        return self._request("POST", "/transact", _encode({"operations": operations}), once=True)
 
     def changes(self, prefix: Key, cursor: str | None, *, wait: int = 30, refresh: Sequence[Key] = ()) -> Json:
         """Returns the next page of the change feed, with one value for each key. It waits up to `wait` seconds for a change.
@@ -154,22 +156,24 @@ class Client:
         An error with status 410 means that the consumer must start again. search_index.py has the whole loop.
         """
         body = _encode({"prefix": prefix, "cursor": cursor, "wait": wait, "refresh": refresh})
-        return self._request("POST", "/changes?lww", body, repeatable=True, wait=wait)
+        return self._request("POST", "/changes?lww", body, wait=wait)
 
     def _pages(self, method: str, target: str | None) -> Iterator[Json]:
         # A page may be empty although more follow.
         while target is not None:
-            page = self._request(method, target, repeatable=True)
+            page = self._request(method, target)
             yield page
             target = page.get("next")
 
     def _request(
-        self, method: str, target: str, body: bytes | None = None, context: str | None = None, *, repeatable: bool, wait: int = 0
+        self, method: str, target: str, body: bytes | None = None, context: str | None = None, *, once: bool = False, wait: int = 0
     ) -> Json:
-        """Tries each peer at most once. After an unknown outcome, only a `repeatable` request goes on to the next."""
+        """Tries each peer at most once. With `once`, the attempts share an idempotency key."""
         headers = {"Connection": "close"}
         if body is not None:
             headers["Content-Type"] = "application/json"
+        if once:
+            headers["Idempotency-Key"] = str(uuid4())
         if context:
             headers["Henge-Context"] = context
         if self._token:
@@ -188,10 +192,10 @@ class Client:
                 if is_peer_at_fault:
                     self._preferred = (index + 1) % len(self._peers)
 
-                # A later refusal does not undo an earlier attempt.
-                was_unknown = was_unknown or error.outcome_unknown
+                # A later refusal does not undo an earlier attempt. But with a key, a 412 is the response to all of them.
+                was_unknown = (was_unknown or error.outcome_unknown) and not (once and error.status == 412)
                 error.outcome_unknown = was_unknown and method != "GET"
-                if not is_peer_at_fault or attempts == len(self._peers) or (was_unknown and not repeatable):
+                if not is_peer_at_fault or attempts == len(self._peers):
                     raise
 
     def _send(self, index: int, method: str, target: str, body: bytes | None, headers: Mapping[str, str], *, timeout: float) -> Json:
@@ -228,6 +232,10 @@ def _document(key: Key, path: Sequence[str] = ()) -> str:
     return "/doc/" + "/".join(quote(segment, safe="") for segment in (key, *path))
 
 
+def _returning(when: Iterable[str]) -> str:
+    return "?" + urlencode([("return", "true"), *(("if", condition) for condition in _strings("when", when))])
+
+
 def _filter(prefix: Key, where: Iterable[str]) -> list[tuple[str, Key]]:
     return [("prefix", prefix), *(("where", condition) for condition in _strings("where", where))]
 
@@ -236,24 +244,6 @@ def _strings(name: str, strings: Iterable[str]) -> list[str]:
     if isinstance(strings, str):
         raise TypeError(f"{name} must be a list, such as [{strings!r}]")
     return list(strings)
-
-
-def _names(path: str) -> list[str]:
-    r"""The names of a dotted path, in which \. is a dot, \\ a backslash and \e the empty name."""
-    names = re.findall(r"(?:\\.|[^.\\])+", path.strip())
-    return ["" if name == r"\e" else re.sub(r"\\(.)", r"\1", name) for name in names]
-
-
-def _cut(value: Json, paths: list[list[str]]) -> Json:
-    """Keeps only these paths, as `fields` does in a page. An array is kept whole."""
-    if [] in paths or not isinstance(value, dict):
-        return value
-    kept = {}
-    for name, member in value.items():
-        below = [rest for first, *rest in paths if first == name]
-        if [] in below or (below and isinstance(member, dict | list)):
-            kept[name] = _cut(member, below)
-    return kept
 
 
 def _encode(value: Json) -> bytes:

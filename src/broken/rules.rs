@@ -714,7 +714,17 @@ rules! {
     /// A transaction that adds to a missing field replaces the value above it.
     SumReplacesParent("sum_replaces_parent", "evaluate", Gate),
     /// A filter sees only the part of a document that has no siblings.
-    FilterIgnoresSiblings("filter_ignores_siblings", "ops", Gate),
+    FilterIgnoresSiblings("filter_ignores_siblings", "filter", Gate),
+    /// A condition of a write holds if any sibling meets it.
+    GuardTakesAnySibling("guard_takes_any_sibling", "filter", Gate),
+    /// An append replaces the siblings of an array by the newest one.
+    AppendDropsSiblings("append_drops_siblings", "evaluate", Gate),
+    /// A transaction runs again although its reply has been recorded.
+    RecordedReplyIgnored("recorded_reply_ignored", "coordinator", Gate),
+    /// The reply of a transaction that has written nothing is not recorded.
+    IdleReplyUnrecorded("idle_reply_unrecorded", "coordinator", Gate),
+    /// Another request may use an idempotency key that has been claimed.
+    ClaimIgnoresRequest("claim_ignores_request", "ops", Gate),
     /// A filter is applied to the value of a single replica.
     FilterAtOneReplica("filter_at_one_replica", "ops", Gate),
     /// A page of values that ends early continues after the last key that was listed.

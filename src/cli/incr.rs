@@ -1,5 +1,6 @@
 //! `henge incr`: increments a counter and prints its value.
 
+use super::condition::ConditionFlags;
 use super::dotted_key::{self, Access};
 use super::key_path::{Database, KeyPath};
 use super::request_flags::{WriteFlags, parse_ttl};
@@ -7,7 +8,7 @@ use super::{Exit, GlobalArgs, output, receipt};
 use crate::client::Client;
 use crate::gateway::json::ValueJson;
 use crate::message::{Receipt, Value};
-use crate::ops::{Change, Lookup, Part, Read, Write};
+use crate::ops::{Change, Lookup, Part, Read, Write, WriteOptions};
 use crate::vclock::SignedContext;
 use serde_json::json;
 
@@ -37,6 +38,8 @@ pub struct Args {
     #[arg(long, conflicts_with = "ttl")]
     persist: bool,
     #[command(flatten)]
+    condition: ConditionFlags,
+    #[command(flatten)]
     flags: WriteFlags,
     #[command(flatten)]
     db: Database,
@@ -61,6 +64,11 @@ async fn increment(target: KeyPath, args: &Args, client: &Client, json: bool) ->
 
     if args.path.is_none() {
         dotted_key::check(args.db, &args.key, Access::Increment, client).await?;
+    }
+
+    if !args.condition.guard().is_empty() {
+        let write = Write { key: target.key, change, options: WriteOptions { returned: Some(target.path), ..options } };
+        return args.condition.write("incremented", write, flags, client, json).await.map(drop);
     }
 
     let written = Write { key: target.key.clone(), change, options }.send(client).await?;

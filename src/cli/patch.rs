@@ -1,6 +1,6 @@
 //! `henge patch`: updates part of a document.
 
-use super::condition::ConditionFlags;
+use super::condition::{ConditionFlags, Report};
 use super::dotted_key::{self, Access};
 use super::input_value::{argument_json, strict_json};
 use super::key_path::{Database, KeyPath, parse_key};
@@ -8,7 +8,7 @@ use super::request_flags::{WriteFlags, parse_ttl};
 use super::{Exit, GlobalArgs, output};
 use crate::client::Client;
 use crate::message::{Failure, Found, Manifest, Value};
-use crate::ops::{Change, Lookup, Part, Read, Write};
+use crate::ops::{Append, Change, Lookup, Part, Read, Write, WriteOptions};
 use crate::vclock::Path;
 use bytes::Bytes;
 
@@ -32,6 +32,12 @@ pub struct Args {
     /// Apply a merge patch (RFC 7396); null deletes a member
     #[arg(long, value_name = "JSON", conflicts_with = "rest")]
     merge: Option<String>,
+    /// Append VALUE to the array at the path, instead of replacing that. Concurrent appends all count
+    #[arg(long, conflicts_with_all = ["merge", "w", "context"])]
+    append: bool,
+    /// Print the whole document as it is right after the patch
+    #[arg(long = "return", conflicts_with_all = ["w", "context", "etag"], help_heading = "Output")]
+    returns: bool,
     /// Time to live of the written values: 500ms, 30s, 15m, 12h, 7d. If omitted, they keep their expiry, or get the key's
     #[arg(long, value_name = "TIME", value_parser = parse_ttl)]
     ttl: Option<u64>,
@@ -68,7 +74,16 @@ async fn write(update: Write, args: &Args, client: &Client, json: bool) -> Resul
     }
 
     check_not_bytes(&update.key, client).await?;
-    let receipt = args.condition.write("patched", update, &args.flags, client, json).await?;
+    let receipt = match update {
+        Write { key, change: Change::Set { path, json: element }, options } if args.append => {
+            let elements = [b"[", &element[..], b"]"].concat().into();
+            let options = WriteOptions { guard: args.condition.guard(), ..options };
+            let written = Append { key: key.clone(), path: path.clone(), elements, options }.send(client).await?;
+            args.condition
+                .report(written, Report { action: "patched", key: &key, path: &path, flags: &args.flags, client, json })?
+        }
+        update => args.condition.write("patched", update, &args.flags, client, json).await?,
+    };
     if args.ttl.is_some() && receipt.is_some_and(|receipt| receipt.dots.is_empty()) {
         output::eprint_line(
             "warning: --ttl applies only to the values that a patch writes, and this one wrote none; `henge expire` sets the \
@@ -96,7 +111,8 @@ fn request(args: &Args) -> Result<Write, Exit> {
         (None, [path, value]) => set(KeyPath::parse_with_path(args.db, &args.key, Some(path))?, value)?,
         (None, _) => return Err(Exit::new(Exit::USAGE, "a patch needs a value, or --merge JSON; see henge patch --help")),
     };
-    Ok(Write { key, change, options: args.flags.options_with(args.ttl, args.keep_ttl, args.persist)? })
+    let options = args.flags.options_with(args.ttl, args.keep_ttl, args.persist)?;
+    Ok(Write { key, change, options: WriteOptions { returned: args.returns.then(String::new), ..options } })
 }
 
 fn set(target: KeyPath, value: &str) -> Result<(Bytes, Change), Exit> {

@@ -45,6 +45,7 @@ pub(super) enum CallError {
 pub(super) struct Channel {
     shared: Arc<Shared>,
     attempt: Attempt,
+    pub(super) protocol: u16,
 }
 
 struct Shared {
@@ -107,6 +108,7 @@ impl Channel {
     pub(super) async fn open(address: &str, connector: &Connector) -> Result<Channel, ClientError> {
         let connection = Connection::open_with(address, connector).await?;
         let attempt = connection.attempt();
+        let protocol = connection.protocol;
         let (reader, writer) = connection.into_halves();
 
         let shared = Arc::new(Shared {
@@ -126,7 +128,7 @@ impl Channel {
 
         let tasks = vec![tokio::spawn(read_all(reader, shared.clone())), tokio::spawn(write_all(writer, shared.clone()))];
         shared.lock().tasks = tasks;
-        Ok(Channel { shared, attempt })
+        Ok(Channel { shared, attempt, protocol })
     }
 
     /// The remote peer and its generation.

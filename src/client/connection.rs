@@ -16,6 +16,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 /// Intended for load generators and for addressing a specific peer. Most applications should use [`Client`](super::Client).
 pub struct Connection {
     attempt: Attempt,
+    pub(super) protocol: u16,
     reader: Reader,
     writer: Writer,
     out: BytesMut,
@@ -45,9 +46,10 @@ impl Connection {
 
     /// Like [`Connection::open`], with a token or TLS.
     pub async fn open_with(address: &str, connector: &Connector) -> Result<Connection, ClientError> {
-        let Dialed { socket: Socket { reader: socket, writer }, read_buffer, attempt, .. } = dial(address, connector).await?;
+        let Dialed { socket: Socket { reader: socket, writer }, read_buffer, attempt, protocol, .. } =
+            dial(address, connector).await?;
         let reader = Reader { address: address.to_string(), socket, read_buffer, is_dismissed: false };
-        Ok(Connection { attempt, reader, writer, out: BytesMut::new(), next_id: 0 })
+        Ok(Connection { attempt, protocol, reader, writer, out: BytesMut::new(), next_id: 0 })
     }
 
     /// The address that was dialled.

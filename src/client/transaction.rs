@@ -5,8 +5,9 @@ use super::handle::{AttemptResult, Client, call_deadline, describe_call_error};
 use super::request::{failure, resolve_timeout};
 use super::routing::{Destination, Routed, Target};
 use crate::limits::TRANSACTION_BYTES_MAX;
+use crate::membership::PROTOCOL_AMENDMENTS;
 use crate::message::journal_key::JournalKey;
-use crate::message::{Failure, FailureKind, Transaction, TransactionOutcome, TransactionResult};
+use crate::message::{Failure, FailureKind, Transaction, TransactionOutcome, TransactionRequest, TransactionResult};
 use tokio::time::Instant;
 
 impl Client {
@@ -44,6 +45,10 @@ impl Routed for Transaction {
         let Target { endpoint, channel, .. } = target;
         let address = endpoint.address();
         let is_write = !self.is_read_only();
+        // An older peer would close the connection, which leaves the outcome unknown.
+        if channel.protocol < PROTOCOL_AMENDMENTS && TransactionRequest::from(self.clone()).needs_amendments() {
+            return AttemptResult::Response(Err(Failure::needs_upgrade()));
+        }
 
         let started = Instant::now();
         // The peer must give up before the client does, also after a failover.

@@ -134,8 +134,8 @@ impl Receipts {
         let needs_receipt = unless_mutant!(IdleRetryUnrecorded, has_written || ticket.is_retry, has_written);
 
         if needs_receipt {
-            let encoded = encode_whole(&reply).or_else(|| reply.as_ref().ok().filter(|_| has_written).map(encode_abridged));
-            let kept = encoded.filter(|encoded| self.reply_bytes + encoded.len() <= RECEIPTS_BYTES_MAX);
+            let kept =
+                encode_reply(&reply, RECEIPT_BYTES_MAX).filter(|encoded| self.reply_bytes + encoded.len() <= RECEIPTS_BYTES_MAX);
             let receipt = Receipt { has_written, reply: kept.unwrap_or_default() };
             self.count += 1;
             self.reply_bytes += receipt.reply.len();
@@ -169,7 +169,7 @@ impl Account {
 
 impl Receipt {
     fn reply(&self) -> TransactionResult {
-        msgpack::decode(&self.reply).unwrap_or_else(|_| Err(Failure::reply_lost(self.has_written)))
+        decode_reply(&self.reply, self.has_written)
     }
 }
 
@@ -186,16 +186,29 @@ pub(crate) fn has_written(reply: &TransactionResult) -> bool {
     reply.as_ref().is_ok_and(|outcome| outcome.fencing_token != 0)
 }
 
-fn encode_whole(reply: &TransactionResult) -> Option<Bytes> {
-    let reply = reply.as_ref().map_err(BareFailure::from);
-
-    let mut buffer = ReplyBuffer(Vec::with_capacity(TYPICAL_RECEIPT_BYTES));
-    rmp_serde::encode::write(&mut buffer, &reply).ok()?;
-    Some(Bytes::copy_from_slice(&buffer.0))
+/// A reply above `bytes_max` is abridged if it has written, and is otherwise lost.
+pub(crate) fn encode_reply(reply: &TransactionResult, bytes_max: usize) -> Option<Bytes> {
+    encode_whole(reply, bytes_max).or_else(|| reply.as_ref().ok().filter(|_| has_written(reply)).map(encode_abridged))
 }
 
-/// Takes up to [`RECEIPT_BYTES_MAX`], and so ends the encoding of a large value early.
-struct ReplyBuffer(Vec<u8>);
+/// Empty bytes stand for a lost reply.
+pub(crate) fn decode_reply(encoded: &[u8], has_written: bool) -> TransactionResult {
+    msgpack::decode(encoded).unwrap_or_else(|_| Err(Failure::reply_lost(has_written)))
+}
+
+fn encode_whole(reply: &TransactionResult, bytes_max: usize) -> Option<Bytes> {
+    let reply = reply.as_ref().map_err(BareFailure::from);
+
+    let mut buffer = ReplyBuffer { bytes: Vec::with_capacity(TYPICAL_RECEIPT_BYTES), bytes_max };
+    rmp_serde::encode::write(&mut buffer, &reply).ok()?;
+    Some(Bytes::copy_from_slice(&buffer.bytes))
+}
+
+/// Ends the encoding of a large value early.
+struct ReplyBuffer {
+    bytes: Vec<u8>,
+    bytes_max: usize,
+}
 
 impl io::Write for ReplyBuffer {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
@@ -205,10 +218,10 @@ impl io::Write for ReplyBuffer {
     // Serde writes most bytes one at a time.
     #[inline(always)]
     fn write_all(&mut self, bytes: &[u8]) -> io::Result<()> {
-        if self.0.len() + bytes.len() > RECEIPT_BYTES_MAX {
+        if self.bytes.len() + bytes.len() > self.bytes_max {
             return Err(io::ErrorKind::WriteZero.into());
         }
-        self.0.extend_from_slice(bytes);
+        self.bytes.extend_from_slice(bytes);
         Ok(())
     }
 

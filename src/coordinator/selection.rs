@@ -69,13 +69,14 @@ pub(crate) fn select_step(step: &KeyStep, selection: &mut Selection) -> Option<(
             Intent::of(change.clone(), WriteExpiry::Unset).ok()?.select(selection)?;
         }
         Some(StepWrite::PutWithContext(..) | StepWrite::Restore(..) | StepWrite::Evict) => return None,
+        Some(StepWrite::Record(_) | StepWrite::RecordReply) => return None,
     }
     (!selection.is_whole()).then_some(())
 }
 
 fn select_tested(step: &KeyStep, selection: &mut Selection) -> Option<()> {
-    // A digest covers the whole key.
-    if step.conditions.iter().any(|test| matches!(test, Condition::DigestDiffers(_))) {
+    // A digest covers the whole key, and a test of a field sees the siblings above that.
+    if step.conditions.iter().any(|test| matches!(test, Condition::DigestDiffers(_) | Condition::Meets(_))) {
         return None;
     }
 

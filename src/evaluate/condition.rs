@@ -1,7 +1,8 @@
 //! The value at a path, and the conditions that test it.
 
 use crate::broken::mutant;
-use crate::message::{Condition, ETag, Expiry, KeySnapshot, Manifest, ObjectId, ValueType};
+use crate::filter::Filter;
+use crate::message::{Condition, ETag, Expiry, Failure, FailureKind, KeySnapshot, Manifest, ObjectId, ValueType};
 use crate::vclock::{
     Dot, Entry, ExpiresAt, ExpiryOf, Kind, Path, Rendered, Selection, Value, at_path, render_winner, render_with, tagged,
 };
@@ -11,12 +12,14 @@ use std::cell::OnceCell;
 /// The value at a path at one instant, with conflicts resolved by last-writer-wins.
 pub(crate) struct Current<'a> {
     entry: &'a Entry,
-    rendered: Option<Rendered>,
+    pub(super) rendered: Option<Rendered>,
     /// The large objects among all versions of the key, including those that `rendered` hides.
     objects: OnceCell<Vec<ObjectId>>,
     /// The ETags without and with last-writer-wins. Cached, because they are expensive for a document.
     etags: [OnceCell<ETag>; 2],
     digest: OnceCell<u128>,
+    /// The whole key, with its conflicts.
+    document: OnceCell<Option<Rendered>>,
     wall_ms: u64,
     pub(super) last_writer_wins: bool,
 }
@@ -42,6 +45,7 @@ impl<'a> Current<'a> {
             objects: OnceCell::new(),
             etags: Default::default(),
             digest: OnceCell::new(),
+            document: OnceCell::new(),
             wall_ms,
             last_writer_wins,
         }
@@ -77,6 +81,10 @@ impl<'a> Current<'a> {
             Condition::Matches(tags) => has_tag(tags),
             Condition::NoneMatches(tags) => !has_tag(tags),
             Condition::HasType(wanted) => self.value().map(ValueType::of) == Some(*wanted) && !self.is_sorted_set(),
+            Condition::Meets(text) => match (self.document(), Filter::of([text.as_str()])) {
+                (Some(document), Ok(filter)) => filter.holds_in_all_siblings(document.value.as_ref(), &document.conflicts),
+                _ => false,
+            },
             Condition::NotASet => !matches!(self.value(), Some(Value::Set(_))),
             Condition::NotACounter => !self.is_counter(),
             Condition::NoObjectAbove(bytes) => self.manifest().is_none_or(|manifest| manifest.length <= *bytes),
@@ -98,6 +106,16 @@ impl<'a> Current<'a> {
     /// The value at another path of the same key.
     pub fn at_path(&self, path: &Path) -> Current<'a> {
         Current::at(self.entry, path, self.wall_ms, self.last_writer_wins)
+    }
+
+    /// The value at any path of the same key, with its conflicts.
+    pub(super) fn with_siblings(&self, path: &Path) -> Option<Rendered> {
+        render_with(self.entry, path, self.wall_ms, false, ExpiryOf::WholeValue)
+    }
+
+    /// Like [`Current::with_siblings`], for the whole key.
+    pub(super) fn document(&self) -> Option<&Rendered> {
+        self.document.get_or_init(|| self.with_siblings(&Path::ROOT)).as_ref()
     }
 
     /// `None` if there is no value.
@@ -136,7 +154,8 @@ impl<'a> Current<'a> {
         Manifest::of(self.value()?)
     }
 
-    fn bytes(&self) -> Option<Bytes> {
+    /// `None` for a set or a large object, and if there is no value.
+    pub fn bytes(&self) -> Option<Bytes> {
         match self.value()? {
             Value::Bytes(bytes) | Value::Json(bytes) | Value::Counter(bytes) => Some(bytes.clone()),
             Value::Typed(typed) => self.manifest().is_none().then(|| typed.bytes()),
@@ -156,6 +175,13 @@ impl<'a> Current<'a> {
         mutant!(SiblingObjectIgnored, return objects.first() == Some(&id));
         objects.contains(&id)
     }
+}
+
+/// Fails unless the [`Condition::Meets`] among these make a valid filter. Returns their number.
+pub(crate) fn check_field_tests(conditions: &[Condition]) -> Result<usize, Failure> {
+    let texts = conditions.iter().filter_map(Condition::field_test);
+    Filter::of(texts.clone()).map_err(|reason| Failure::new(FailureKind::BadRequest, reason))?;
+    Ok(texts.count())
 }
 
 /// Tests a condition that needs no versions. `expires_at` is `None` if the value is missing.

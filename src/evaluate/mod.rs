@@ -6,6 +6,7 @@
 
 #![forbid(clippy::disallowed_methods, clippy::disallowed_types)]
 
+mod amendment;
 mod condition;
 mod evaluation;
 mod floats;
@@ -14,12 +15,13 @@ mod json;
 mod keys;
 mod members;
 mod native;
+pub(crate) mod patch;
 mod serial;
 mod sorted_sets;
 mod strings;
 mod view;
 
-pub(crate) use condition::Current;
+pub(crate) use condition::{Current, check_field_tests};
 pub(crate) use evaluation::Evaluation;
 pub(crate) use floats::FLOAT_BYTES_MAX;
 pub(crate) use native::integer_in;
@@ -29,7 +31,7 @@ pub(crate) use strings::parse_integer;
 pub(crate) use view::KeyView;
 
 use crate::message::Expiry;
-use crate::message::operation::{Operation, OperationError};
+use crate::message::operation::{Amend, Operation, OperationError};
 use crate::vclock::{Path, Selection};
 
 /// Decides what an operation writes, and what its command replies.
@@ -67,6 +69,7 @@ pub(crate) fn evaluate(operation: &Operation, key: &KeyView<'_>) -> Result<Evalu
         Operation::AddAtPath(path, amount) => native::add_at_path(&key.whole()?, path, *amount),
         Operation::AppendToValue(suffix) => native::append(&key.whole()?, suffix),
         Operation::AddToJson(path, amount) => native::add_to_json(&key.whole()?, path, *amount),
+        Operation::Amend(amendment) => amendment::amend(&key.whole()?, amendment),
     }
 }
 
@@ -77,6 +80,12 @@ pub(crate) fn select(operation: &Operation, selection: &mut Selection) {
         Operation::SetJson(write) => json::select(&write.path, selection),
         Operation::DeleteJson(path) => json::select(path, selection),
         Operation::AddAtPath(path, _) | Operation::AddToJson(path, _) if let Ok(path) = Path::parse(path) => {
+            json::select(&path, selection)
+        }
+        Operation::Amend(amendment)
+            if !matches!(amendment.amend, Amend::Merge(_))
+                && let Ok(path) = Path::parse(&amendment.path) =>
+        {
             json::select(&path, selection)
         }
         _ => {

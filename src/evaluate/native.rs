@@ -78,7 +78,7 @@ pub(super) fn add_to_json(whole: &Current<'_>, dotted: &str, amount: i64) -> Res
 }
 
 /// Fails unless the nearest value above a missing one is an object. The write would replace any other.
-fn check_parents(whole: &Current<'_>, missing: &Path) -> Result<(), OperationError> {
+pub(super) fn check_parents(whole: &Current<'_>, missing: &Path) -> Result<(), OperationError> {
     mutant!(SumReplacesParent, return Ok(()));
     let mut parents = std::iter::successors(missing.parent(), Path::parent);
     let nearest = parents.find_map(|parent| Some((ValueType::of(whole.at_path(&parent).value()?), parent)));
@@ -88,7 +88,7 @@ fn check_parents(whole: &Current<'_>, missing: &Path) -> Result<(), OperationErr
     }
 }
 
-fn subject(path: &Path) -> String {
+pub(super) fn subject(path: &Path) -> String {
     if path.is_root() { "the value".to_string() } else { format!("`{path}`") }
 }
 
@@ -109,6 +109,6 @@ fn check_no_hidden_counter(current: &Current<'_>, path: &Path) -> Result<(), Ope
     Ok(())
 }
 
-fn bad_request(message: &str) -> OperationError {
+pub(super) fn bad_request(message: &str) -> OperationError {
     Failure::new(FailureKind::BadRequest, message).into()
 }

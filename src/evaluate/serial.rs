@@ -84,6 +84,7 @@ impl<'a> Key<'a> {
             | Operation::AddToValue(_)
             | Operation::AddAtPath(..)
             | Operation::AddToJson(..)
+            | Operation::Amend(_)
             | Operation::AppendToValue(_) => return Err(OperationError::WrongType),
         })
     }

@@ -45,6 +45,8 @@ const PROTOCOL_COPIES: u16 = 10;
 /// The protocol from which owners list keys by their indexes of fields.
 #[cfg(feature = "server")]
 const PROTOCOL_QUERIES: u16 = 10;
+/// The protocol from which transactions test fields, amend documents, and keep idempotency records.
+pub(crate) const PROTOCOL_AMENDMENTS: u16 = 10;
 
 impl RingConfig {
     /// True if no member or directory can still belong to a release that merges whole values by field.
@@ -63,6 +65,12 @@ impl RingConfig {
     #[cfg(feature = "server")]
     pub(crate) fn has_copies(&self) -> bool {
         self.protocol >= PROTOCOL_COPIES
+    }
+
+    /// True if every member can propose the transactions of [`PROTOCOL_AMENDMENTS`].
+    #[cfg(feature = "server")]
+    pub(crate) fn has_amendments(&self) -> bool {
+        self.protocol >= PROTOCOL_AMENDMENTS
     }
 
     /// True if every member answers queries.

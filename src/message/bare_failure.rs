@@ -7,6 +7,8 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 const DENIED_PREFIX: &str = "permission denied: ";
 const STOPPING_PREFIX: &str = "this peer is stopping; ";
 const STARTING_SUFFIX: &str = " (this peer is starting)";
+const NOT_A_DOCUMENT_SUFFIX: &str = ", not a document, and a patch would discard that; nothing was written. To store JSON as a \
+                                     document, put it whole with the type application/json, or with Redis's JSON.SET";
 const PLAIN_INTEGER_SUFFIX: &str =
     "; nothing was written. Add to it in a transaction, as `henge incr` and `Db::increment` do from 0.7.0 on";
 
@@ -33,6 +35,12 @@ impl Failure {
         Failure::new(FailureKind::BadRequest, format!("{detail}{PLAIN_INTEGER_SUFFIX}")).because(FailureReason::PlainInteger)
     }
 
+    /// `found` describes the value.
+    pub(crate) fn not_a_document(found: &str) -> Failure {
+        Failure::new(FailureKind::BadRequest, format!("the key holds {found}{NOT_A_DOCUMENT_SUFFIX}"))
+            .because(FailureReason::NotADocument)
+    }
+
     /// Marks a failure of a peer that is waiting for its first links, if they may cure it.
     pub(crate) fn mark_starting(&mut self) {
         if self.kind == FailureKind::Unavailable && self.reason.is_none() {
@@ -47,6 +55,7 @@ impl BareFailure {
         match self.kind {
             FailureKind::BadRequest if self.message.starts_with(DENIED_PREFIX) => Some(FailureReason::Denied),
             FailureKind::BadRequest if self.message.ends_with(PLAIN_INTEGER_SUFFIX) => Some(FailureReason::PlainInteger),
+            FailureKind::BadRequest if self.message.ends_with(NOT_A_DOCUMENT_SUFFIX) => Some(FailureReason::NotADocument),
             FailureKind::Unavailable if self.message.starts_with(STOPPING_PREFIX) => Some(FailureReason::Stopping),
             FailureKind::Unavailable if self.message.ends_with(STARTING_SUFFIX) => Some(FailureReason::Starting),
             _ => None,

@@ -1,6 +1,6 @@
 //! Converts between the transaction that a client builds and sends, and the request that all other code uses.
 
-use super::operation::{Edit, Operation};
+use super::operation::{Amend, Amendment, Edit, Operation};
 use super::{Change, Detail, Expiry, KeyOperation, KeyStep, Mutation, Part, StepWrite, Transaction, TransactionRequest, patch_of};
 use crate::vclock::{Path, element_text};
 
@@ -20,6 +20,7 @@ impl From<KeyOperation> for KeyStep {
 impl From<Mutation> for StepWrite {
     fn from(mutation: Mutation) -> StepWrite {
         let edit = |change, expiry| StepWrite::Edit(Edit { change, expiry });
+        let amend = |path, amend, expiry| Operation::from(Amendment { path, amend, expiry }).into();
         match mutation {
             Mutation::Put(body, expiry) => edit(Change::Put(body), expiry),
             Mutation::Delete(path) => edit(Change::Delete { path }, Expiry::Never),
@@ -29,6 +30,8 @@ impl From<Mutation> for StepWrite {
             Mutation::Expire(expiry) => edit(Change::Expire, expiry),
             Mutation::Add(amount) => Operation::AddToValue(amount).into(),
             Mutation::AddToField(path, amount) => Operation::AddAtPath(path, amount).into(),
+            Mutation::AppendElements(path, elements, expiry) => amend(path, Amend::Append(elements), expiry),
+            Mutation::Increment(path, amount, expiry) => amend(path, Amend::Increment(amount), expiry),
             Mutation::Append(suffix) => Operation::AppendToValue(suffix).into(),
             Mutation::PutWithContext(body, expiry, context) => StepWrite::PutWithContext(body, expiry, context),
             Mutation::Restore(packed, mode) => StepWrite::Restore(packed, mode),
@@ -76,7 +79,12 @@ fn mutation_of(write: StepWrite) -> Option<Mutation> {
         StepWrite::Operation(Operation::AddToField(name, amount)) => {
             Mutation::AddToField(Path::ROOT.push(&element_text(&name)).ok()?.to_text(), amount)
         }
-        StepWrite::Operation(_) => return None,
+        StepWrite::Operation(Operation::Amend(amendment)) => match amendment.amend {
+            Amend::Append(elements) => Mutation::AppendElements(amendment.path, elements, amendment.expiry),
+            Amend::Increment(amount) => Mutation::Increment(amendment.path, amount, amendment.expiry),
+            Amend::Merge(_) => return None,
+        },
+        StepWrite::Operation(_) | StepWrite::Record(_) | StepWrite::RecordReply => return None,
         StepWrite::Edit(Edit { change, expiry }) => match change {
             Change::Put(body) => Mutation::Put(body, expiry),
             Change::Set { path, json } => Mutation::Set(path, json, expiry),
@@ -115,6 +123,8 @@ mod tests {
             Mutation::Restore(value(), RestoreMode::Add),
             Mutation::Elements("p".into(), vec![value()], vec!["r".into()], Expiry::Keep),
             Mutation::AddToField("p.q".into(), 1),
+            Mutation::AppendElements("p".into(), "[1]".into(), None),
+            Mutation::Increment("p".into(), 1, Some(Expiry::After(9))),
             Mutation::Evict,
         ];
 

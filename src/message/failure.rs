@@ -129,15 +129,6 @@ impl Failure {
         self.reason == Some(FailureReason::PlainInteger)
     }
 
-    /// `found` describes the value.
-    pub(crate) fn not_a_document(found: &str) -> Failure {
-        let message = format!(
-            "the key holds {found}, not a document, and a patch would discard that; nothing was written. To store JSON as a \
-             document, put it whole with the type application/json, or with Redis's JSON.SET"
-        );
-        Failure::new(FailureKind::BadRequest, message).because(FailureReason::NotADocument)
-    }
-
     /// The coordinator cannot read the key's record. Waiting does not cure that.
     pub(crate) fn unreadable(cause: impl Display) -> Failure {
         Failure::new(FailureKind::Storage, cause.to_string()).retry_after(0)

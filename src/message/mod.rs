@@ -22,6 +22,7 @@ pub(crate) mod forwarding;
 pub(crate) mod glob;
 pub(crate) mod gossip;
 pub(crate) mod heartbeat;
+pub(crate) mod idempotency;
 #[cfg(feature = "server")]
 mod journal_append;
 pub(crate) mod journal_key;

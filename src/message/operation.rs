@@ -73,6 +73,29 @@ pub enum Operation {
     AppendToValue(Bytes),
     /// Adds to the integer or counter at a dotted path, which may be empty. A missing one becomes a JSON integer.
     AddToJson(String, i64),
+    /// Changes the value at a path of a document.
+    Amend(Box<Amendment>),
+}
+
+/// See [`Operation::Amend`].
+#[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
+pub struct Amendment {
+    /// A dotted path; empty for the whole key.
+    pub(crate) path: String,
+    pub(crate) amend: Amend,
+    /// By default, the value keeps its expiry or gets the key's.
+    pub(crate) expiry: Option<Expiry>,
+}
+
+/// The change of an [`Amendment`].
+#[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
+pub(crate) enum Amend {
+    /// Appends the elements of this JSON array.
+    Append(Bytes),
+    /// Like [`Operation::AddToJson`], but a missing value becomes a counter.
+    Increment(i64),
+    /// Applies a merge patch, also inside an array.
+    Merge(Bytes),
 }
 
 /// See [`Operation::If`].
@@ -280,6 +303,10 @@ impl Operation {
             Delete | ExpireAfter(_) | ExpireAt { .. } | Persist | Add(_) | AddToValue(_) => 0,
             Put(value, _) | AddFloat(value) | Append(value) | AppendToValue(value) | AddToField(value, _) => value.len(),
             AddAtPath(path, _) | AddToJson(path, _) => path.len(),
+            Amend(amendment) => match &amendment.amend {
+                self::Amend::Append(json) | self::Amend::Merge(json) => amendment.path.len() + json.len(),
+                self::Amend::Increment(_) => amendment.path.len(),
+            },
             If(conditional) => {
                 let value_bytes = if let Action::Put(value, _) = &conditional.action { value.len() } else { 0 };
                 value_bytes + conditional.conditions.iter().map(Condition::bytes).sum::<usize>()
@@ -335,6 +362,12 @@ impl Edit {
 
     pub fn expire(expiry: Expiry) -> Edit {
         Edit { change: Change::Expire, expiry }
+    }
+}
+
+impl From<Amendment> for Operation {
+    fn from(amendment: Amendment) -> Operation {
+        Operation::Amend(Box::new(amendment))
     }
 }
 

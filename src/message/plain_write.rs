@@ -200,6 +200,16 @@ impl Change {
         if self.is_partial() { Expiry::Keep } else { Expiry::Never }
     }
 
+    /// The dotted path that it changes; empty for the whole key.
+    pub(crate) fn path(&self) -> &str {
+        match self {
+            Change::Set { path, .. } | Change::Delete { path } | Change::Increment { path, .. } | Change::Elements { path, .. } => {
+                path
+            }
+            Change::Put(_) | Change::Merge(_) | Change::Members(_) | Change::Expire => "",
+        }
+    }
+
     /// True if it writes into the key's current value, instead of replacing or removing something.
     #[inline]
     pub(crate) fn is_partial(&self) -> bool {

@@ -76,6 +76,9 @@ pub enum Condition {
     DigestDiffers(u128),
     /// There is a value of this type. A sorted set of the Redis frontend has none of them.
     HasType(ValueType),
+    /// The key exists, and meets this condition of a query, such as `status="open"`. Its path starts at the root of the document,
+    /// whatever the operation's path. If the field has siblings, each must meet it.
+    Meets(String),
     /// Always true. The result's number is the *mark* of the key's partition, which changes whenever a transaction of several keys
     /// writes there. It must be the only condition of a transaction that writes nothing.
     #[doc(hidden)]
@@ -141,6 +144,11 @@ pub enum Mutation {
     Elements(String, Vec<Bytes>, Vec<Bytes>, Expiry),
     /// Like `Add`, for the number or the string of digits at a dotted path of a document. A missing one becomes a string.
     AddToField(String, i64),
+    /// Appends the elements of a JSON array to the array at a dotted path, or creates it. Any other value there is a `BadRequest`,
+    /// and one with siblings fails as `TooManySiblings`. Without an expiry, the array keeps its own, or gets the key's.
+    AppendElements(String, Bytes, Option<Expiry>),
+    /// Adds to the counter or integer at a dotted path, or creates a counter. The expiry is as for `AppendElements`.
+    Increment(String, i64, Option<Expiry>),
     /// Deletes the key if all of its values have an expiry. The result then has the size of their large objects as its number.
     /// Only peers may send it.
     #[doc(hidden)]
@@ -188,7 +196,7 @@ pub struct KeyResult {
     pub etag: Option<ETag>,
     /// Present if the mutation was applied. It lists no acks if there was nothing to change, or if another proposer committed it.
     pub receipt: Option<Receipt>,
-    /// The new length after [`Mutation::Append`], or the sum after [`Mutation::Add`] or [`Mutation::AddToField`].
+    /// The new length after an append, or the sum after an addition.
     pub number: Option<i64>,
     /// The result of a Redis command's operation, in place of a number. Only peers exchange it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -251,10 +259,16 @@ impl KeyOperation {
 }
 
 impl Condition {
+    /// The text of a [`Condition::Meets`].
+    pub(crate) fn field_test(&self) -> Option<&str> {
+        if let Condition::Meets(text) = self { Some(text) } else { None }
+    }
+
     pub(super) fn bytes(&self) -> usize {
         match self {
             Condition::Matches(tags) | Condition::NoneMatches(tags) => OVERHEAD * (1 + tags.len()),
             Condition::Equals(value) | Condition::Differs(value) => OVERHEAD + value.len(),
+            Condition::Meets(text) => OVERHEAD + text.len(),
             _ => OVERHEAD,
         }
     }

@@ -74,6 +74,10 @@ pub enum StepWrite {
     Restore(Bytes, RestoreMode),
     /// Deletes the key if all of its values have an expiry. Only peers may send it.
     Evict,
+    /// Puts an [idempotency record](super::idempotency), which expires.
+    Record(Bytes),
+    /// Makes the key a record of the reply to all other steps. If it is one already, they do not run. It must be the last step.
+    RecordReply,
 }
 
 impl TransactionRequest {
@@ -148,6 +152,14 @@ impl TransactionRequest {
         };
         self.detail == Detail::Full
             && self.steps.iter().any(|step| amends(step) && !step.last_writer_wins && !is_internal_key(&step.key))
+    }
+
+    /// True if it has a condition or a write that peers know only from `PROTOCOL_AMENDMENTS` on.
+    pub(crate) fn needs_amendments(&self) -> bool {
+        self.steps.iter().any(|step| {
+            matches!(step.write, Some(StepWrite::Operation(Operation::Amend(_)) | StepWrite::Record(_) | StepWrite::RecordReply))
+                || step.conditions.iter().any(|condition| matches!(condition, Condition::Meets(_)))
+        })
     }
 
     /// True if it may need more space.
@@ -247,6 +259,10 @@ impl KeyStep {
 }
 
 impl Failure {
+    pub(crate) fn needs_upgrade() -> Failure {
+        Failure::new(FailureKind::BadRequest, "the cluster's protocol is too old for this; run `henge cluster upgrade`")
+    }
+
     pub(crate) fn part_needs_plain_read() -> Failure {
         Failure::new(FailureKind::BadRequest, "only a plain read can query members or snapshots")
     }
@@ -264,8 +280,8 @@ impl StepWrite {
             StepWrite::Operation(operation) => operation.bytes(MEMBER_OVERHEAD),
             StepWrite::Edit(edit) => edit.change.bytes(),
             StepWrite::PutWithContext(body, _, context) => body_bytes(body) + context.len(),
-            StepWrite::Restore(packed, _) => packed.len(),
-            StepWrite::Evict => 0,
+            StepWrite::Restore(bytes, _) | StepWrite::Record(bytes) => bytes.len(),
+            StepWrite::Evict | StepWrite::RecordReply => 0,
         }
     }
 }

@@ -1,18 +1,14 @@
 //! Paths that may address an element of an array. Only a key's value tells an index from a name that consists of digits.
 
 use super::{Backend, Part, Read};
-use crate::message::{Failure, Value};
-use crate::vclock::{Path, array};
+use crate::evaluate::patch::enters_array;
+use crate::message::Failure;
+use crate::vclock::Path;
 use bytes::Bytes;
 
 /// True if a segment may be an array index.
 pub(super) fn may_index(path: &Path) -> bool {
     path.segments().any(|segment| is_number(&segment))
-}
-
-/// True if `path` leads into an array of `value`, which is the value at the path `at`.
-pub(super) fn enters_array(value: &Value, at: &Path, path: &Path) -> bool {
-    matches!(value, Value::Json(json) if at.contains(path) && array::enters_array(json, &path.segments_below(at)))
 }
 
 /// True if the path ends with an index into an array, so that its delete would move another element there.

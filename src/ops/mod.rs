@@ -7,11 +7,14 @@
 #![forbid(clippy::disallowed_methods)]
 #![allow(missing_docs, reason = "most items are public only for the simulator")]
 
+mod append;
 mod attempts;
 pub(crate) mod buckets;
+#[cfg(feature = "server")]
+pub(crate) mod claim;
 mod difference;
+#[cfg(feature = "server")]
 pub(crate) mod element;
-mod filter;
 mod follower;
 mod increment;
 #[cfg(feature = "server")]
@@ -20,6 +23,7 @@ pub(crate) mod journal;
 pub(crate) mod libraries;
 #[cfg(feature = "server")]
 mod partition_copy;
+#[cfg(feature = "server")]
 pub(crate) mod patch;
 mod prefix_delete;
 mod range;
@@ -44,9 +48,10 @@ mod write;
 
 pub use crate::backend::{Backend, Runtime};
 pub(crate) use crate::backend::{Retry, invalid, is_transient, unexpected, unexpected_reply};
+pub use crate::filter::{Comparison, Filter, FilterError, Projection};
 pub(crate) use crate::message::Part;
 pub use crate::message::plain_write::Change;
-pub use filter::{Comparison, Filter, FilterError, Projection};
+pub use append::Append;
 pub use follower::{FeedBackend, FollowedPage, Follower};
 #[cfg(feature = "server")]
 pub use partition_copy::{CopiedPage, PartitionCopy};

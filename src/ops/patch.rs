@@ -1,14 +1,16 @@
 //! Merge patches at a path of a document.
 //!
-//! A merge patch of the whole document cannot address an array element: by RFC 7396 it would replace the array. So the element is
-//! read, merged here, and written back, which fails if the array has changed in between.
+//! An array element must be [written whole](crate::evaluate::patch). It is read, merged here, and written back, which fails if the
+//! array has changed in between. A write that needs the proposer's amendments anyway leaves all that to the proposer.
 
-use super::element::{enters_array, may_index};
+use super::element::may_index;
 use super::{
     Backend, Change, Consistency, Lookup, Part, Read, Renewal, RenewalError, Scope, Verdict, Write, WriteOptions, unexpected_reply,
 };
-use crate::message::{Condition, Expiry, Failure, FailureKind, Found, KeyStep, Quorum, TransactionRequest, Value};
-use crate::vclock::{DocumentError, Path, array, leaves_from_json, strip_bom};
+use crate::evaluate::patch::{merge, patch_element, wrap};
+use crate::message::operation::Amend;
+use crate::message::{Condition, Expiry, Failure, FailureKind, Found, KeyStep, Quorum, TransactionRequest};
+use crate::vclock::{DocumentError, Path, strip_bom};
 use bytes::Bytes;
 
 /// An RFC 7396 merge patch for the subtree at a path.
@@ -41,11 +43,17 @@ pub enum PatchError {
 
 impl Patch {
     pub async fn send(mut self, backend: &impl Backend) -> Result<Verdict, PatchError> {
-        let whole = wrap(&self.path, self.json.clone())?;
+        let whole = wrap(&self.path, self.json.clone()).map_err(PatchError::Invalid)?;
+        self.options.guard.scope = Scope::Path(self.path.to_text());
+        if !self.path.is_root() && self.key_expiry.is_none() && self.options.is_amending() {
+            let written = self.options.amend(backend, self.key, self.path.to_text(), Amend::Merge(self.json));
+            return Ok(Box::pin(written).await?.into_verdict()?);
+        }
+
         let preconditions = self.options.guard.conditions.len();
         let change = if self.path.is_root() {
             None
-        } else if preconditions == 0 {
+        } else if self.options.guard.conditions.iter().all(|condition| condition.field_test().is_some()) {
             match self.resolve_plain(backend).await? {
                 // A renewal is a transaction, which needs a condition in place of the context.
                 Some(_) if self.key_expiry.is_some() => self.resolve_conditional(backend).await?,
@@ -55,7 +63,6 @@ impl Patch {
             self.resolve_conditional(backend).await?
         };
 
-        self.options.guard.scope = Scope::Path(self.path.to_text());
         match self.write(change.unwrap_or(Change::Merge(whole)), backend).await? {
             // Conditions beyond the client's were added by `resolve_conditional`.
             Verdict::ConditionFailed { index, .. } if index >= preconditions => Err(PatchError::Contended),
@@ -69,7 +76,7 @@ impl Patch {
 
         // An empty patch would replace any value but an object.
         let change = if is_empty_patch(&change) { None } else { Some(change) };
-        let renewal = Renewal { key, expiry, change, guard: options.guard, deadline_ms: options.deadline_ms };
+        let renewal = Renewal { key, expiry, change, options };
         Box::pin(renewal.send(backend)).await.map_err(PatchError::NotRenewed)
     }
 
@@ -83,7 +90,7 @@ impl Patch {
         // A sample shows every array on the way to the target, at the cost of the target alone.
         let sample = Read { part: Part::Sample(vec![self.path.clone()]), consistency: Consistency::Strict, ..read.clone() };
         let r = match sample.send(backend).await {
-            Ok(Lookup::Found(sample)) if !matches!(patch_element(&sample, &self.path, &self.json), Ok(None)) => Quorum::Default,
+            Ok(Lookup::Found(sample)) if !matches!(patch_found(&sample, &self.path, &self.json), Ok(None)) => Quorum::Default,
             Ok(_) => return Ok(None),
             // The write may succeed without a majority of owners.
             Err(Failure { kind: FailureKind::Unavailable | FailureKind::NotFormed | FailureKind::Overloaded, .. })
@@ -95,7 +102,7 @@ impl Patch {
         };
 
         let lookup = Read { r, consistency, ..read }.send(backend).await?;
-        let change = if let Lookup::Found(found) = &lookup { patch_element(found, &self.path, &self.json)? } else { None };
+        let change = if let Lookup::Found(found) = &lookup { patch_found(found, &self.path, &self.json)? } else { None };
 
         // With this context, an array that a stale owner did not show survives the merge patch as a sibling.
         if self.options.context.is_empty() && (change.is_some() || r != Quorum::Default) {
@@ -126,7 +133,7 @@ impl Patch {
 
         conditions.push(element.previous_etag.map_or(Condition::Absent, |etag| Condition::Matches(vec![etag])));
         match (&document.previous, element.previous_etag) {
-            (Some(found), Some(_)) => patch_element(found, &self.path, &self.json),
+            (Some(found), Some(_)) => patch_found(found, &self.path, &self.json),
             _ => Ok(Some(merge(&self.path, b"", &self.json))),
         }
     }
@@ -137,61 +144,6 @@ fn is_empty_patch(change: &Change) -> bool {
     matches!(strip_bom(json).trim_ascii(), [b'{', members @ .., b'}'] if members.iter().all(|byte| b" \t\r\n".contains(byte)))
 }
 
-/// The change that patches `path` in a document; `None` unless the path leads into an array.
-fn patch_element(found: &Found, path: &Path, patch: &[u8]) -> Result<Option<Change>, PatchError> {
-    for conflict in &found.conflicts {
-        if Path::parse(&conflict.path).is_ok_and(|at| conflict.values.iter().any(|value| enters_array(value, &at, path))) {
-            return Err(PatchError::ArrayHasSiblings(path.clone()));
-        }
-    }
-
-    let Some(Value::Json(document)) = found.value.as_ref().filter(|value| enters_array(value, &Path::ROOT, path)) else {
-        return Ok(None);
-    };
-    let current = array::select(document, &path.segments_below(&Path::ROOT)).unwrap_or_default();
-    Ok(Some(merge(path, current, patch)))
-}
-
-/// The change that replaces `current`, which is empty if missing, by its patched value.
-fn merge(path: &Path, current: &[u8], patch: &[u8]) -> Change {
-    match array::merge(current, patch) {
-        Some(json) => Change::Set { path: path.to_text(), json: json.into() },
-        None => Change::Delete { path: path.to_text() },
-    }
-}
-
-/// Wraps a merge patch for `path` into one for the whole document: `{"a":{"b":PATCH}}`.
-fn wrap(path: &Path, patch: Bytes) -> Result<Bytes, PatchError> {
-    if path.is_root() {
-        return Ok(patch);
-    }
-
-    // Validate first: wrapping could turn a malformed fragment into valid JSON.
-    leaves_from_json(&patch, path).map_err(PatchError::Invalid)?;
-
-    let mut wrapped = Vec::with_capacity(patch.len() + 2 * path.as_bytes().len());
-    for name in path.segments() {
-        wrapped.push(b'{');
-        wrapped.extend(serde_json::Value::from(name).to_string().bytes());
-        wrapped.push(b':');
-    }
-    wrapped.extend(strip_bom(&patch));
-    wrapped.resize(wrapped.len() + path.depth(), b'}');
-    Ok(wrapped.into())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn patch_at_a_path_is_wrapped_into_a_document_patch() {
-        let wrapped = |path: &str, patch: &'static str| wrap(&Path::parse(path).unwrap(), Bytes::from_static(patch.as_bytes()));
-        assert_eq!(wrapped("", r#"{"a":1}"#).unwrap(), r#"{"a":1}"#);
-        assert_eq!(wrapped(r"a.b\.c", "null").unwrap(), r#"{"a":{"b.c":null}}"#);
-        assert_eq!(wrapped(r#"a"b"#, "[1]").unwrap(), r#"{"a\"b":[1]}"#);
-        for invalid in [r#"1},"x":{"y":2"#, "", "1 2", "{"] {
-            assert!(wrapped("a", invalid).is_err(), "{invalid}");
-        }
-    }
+fn patch_found(found: &Found, path: &Path, patch: &[u8]) -> Result<Option<Change>, PatchError> {
+    patch_element(found.value.as_ref(), &found.conflicts, path, patch).map_err(|_| PatchError::ArrayHasSiblings(path.clone()))
 }

@@ -3,8 +3,8 @@
 //! A [`Scan`] is a position, and fetches the page there. A [`Walk`] moves it on, and repeats a page that has failed. It holds no
 //! page itself, so its caller's memory is that of one page: the peers bound its keys in bytes, and a [`Range`] its values.
 
-use super::filter::Diagnosis;
 use super::{Backend, DeletedPage, Match, PrefixDelete, Range, Retry, Scan};
+use crate::filter::Diagnosis;
 use crate::message::Failure;
 use bytes::Bytes;
 

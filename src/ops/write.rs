@@ -1,8 +1,9 @@
 //! Writes of one key, and the choice between a plain write and a transaction.
 
 use super::increment::Increment;
-use super::{Backend, Consistency, Part, Read, invalid, unexpected, unexpected_reply};
-use crate::message::operation::Edit;
+use super::{Backend, Consistency, Part, Read, unexpected, unexpected_reply};
+use crate::message::idempotency::RecordId;
+use crate::message::operation::{Amend, Amendment, Edit, Operation};
 use crate::message::{
     Change, Condition, ETag, Expiry, Failure, Found, KeyRead, KeyStep, PlainWrite, Quorum, Receipt, Reply, Request, StepWrite,
     TTL_ABSOLUTE, TransactionOutcome, TransactionRequest, WriteExpiry,
@@ -33,6 +34,10 @@ pub struct WriteOptions {
     pub deadline_ms: u32,
     /// Whether the receipt of a plain put has a context. Other receipts always do.
     pub wants_context: bool,
+    /// The dotted path whose new value is returned, with conflicts resolved by last-writer-wins. It takes a transaction.
+    pub returned: Option<String>,
+    /// Makes the write a transaction that runs only once for this id.
+    pub reply_record: Option<RecordId>,
 }
 
 /// The tests and reads that a write performs atomically with its change. The default has none.
@@ -48,7 +53,7 @@ pub struct Guard {
 /// The part of a key that a guard tests, and whose tags and previous value it reports.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub(crate) enum Scope {
-    /// The whole key, except that a lone [`Condition::Absent`] tests the path of the change.
+    /// The whole key, except that [`Condition::Absent`] tests the path of the change.
     #[default]
     Key,
     /// A dotted path.
@@ -64,6 +69,8 @@ pub enum Written {
     Missing,
     /// A transaction was evaluated. Its first result is that of the guard, and its last that of the change.
     Transacted(TransactionOutcome),
+    /// Likewise, with the new value that was asked for.
+    Returned(TransactionOutcome, Box<Found>),
 }
 
 /// The outcome of a plain or guarded write. Tags are those at the guard's path; a plain write reports none.
@@ -76,6 +83,8 @@ pub enum Verdict {
         etag: Option<ETag>,
         /// 0 unless a transaction wrote.
         fencing_token: u64,
+        /// The new value, if it was asked for and exists.
+        value: Option<Box<Found>>,
     },
     /// The condition with this index was false. Nothing was written.
     ConditionFailed { index: usize, current: Option<ETag> },
@@ -92,6 +101,8 @@ impl Default for WriteOptions {
             strict: false,
             deadline_ms: 0,
             wants_context: false,
+            returned: None,
+            reply_record: None,
         }
     }
 }
@@ -119,7 +130,7 @@ impl Write {
     pub async fn send(self, backend: &impl Backend) -> Result<Written, Failure> {
         // The rare branches are boxed, so that they do not enlarge the future of every plain write.
         if !self.is_plain() {
-            return Ok(Written::Transacted(Box::pin(backend.transact(self.into_transaction()?)).await?));
+            return Box::pin(self.transact(backend)).await;
         }
 
         let expiry = match self.options.expiry {
@@ -173,7 +184,7 @@ impl Write {
             Some(Expiry::After(ms) | Expiry::At(ms)) => (1..TTL_ABSOLUTE).contains(&ms),
             Some(Expiry::Keep) => true,
         };
-        has_plain_expiry && self.options.guard.is_empty()
+        has_plain_expiry && !self.options.needs_transaction()
     }
 
     /// Requires: a plain request can express the write without a read.
@@ -195,31 +206,78 @@ impl Write {
         Request::Write(PlainWrite { context, w, strict, deadline_ms, retry, wants_context, ..write })
     }
 
-    fn into_transaction(self) -> Result<TransactionRequest, Failure> {
-        let Write { key, change, options: WriteOptions { expiry, guard, context, deadline_ms, .. } } = self;
-        let expiry = expiry.unwrap_or(change.default_expiry());
-        let tests_change = guard.scope == Scope::Key && guard.conditions == [Condition::Absent];
-        let tested_path = match &change {
-            Change::Set { path, .. } | Change::Delete { path } if tests_change && !path.is_empty() => Some(path.clone()),
-            _ => None,
-        };
+    async fn transact(self, backend: &impl Backend) -> Result<Written, Failure> {
+        let Write { key, change, options } = self;
+        let expiry = options.expiry.unwrap_or(change.default_expiry());
+        let path = change.path().to_string();
 
         let write = match change {
-            Change::Increment { .. } | Change::Elements { .. } => {
-                return Err(invalid("updates of counters and sets cannot be conditional"));
-            }
-            Change::Put(body) if !context.is_empty() => StepWrite::PutWithContext(body, expiry, context),
+            Change::Increment { amount, .. } => return options.amend(backend, key, path, Amend::Increment(amount)).await,
+            Change::Put(body) if !options.context.is_empty() => StepWrite::PutWithContext(body, expiry, options.context.clone()),
             Change::Delete { .. } => Edit { change, expiry: Expiry::Never }.into(),
             change => Edit { change, expiry }.into(),
         };
+        options.write_under_guard(backend, key, path, write).await
+    }
+}
 
-        let guard = guard.into_step(key.clone());
-        let steps = match tested_path {
+impl WriteOptions {
+    /// True if they need a transaction, whatever the change.
+    pub(crate) fn needs_transaction(&self) -> bool {
+        !self.guard.is_empty() || self.returned.is_some() || self.reply_record.is_some()
+    }
+
+    /// True if they ask for more than tests of tags. A client that does so has no need to work with peers that lack amendments.
+    #[cfg(feature = "server")]
+    pub(super) fn is_amending(&self) -> bool {
+        let tests_field = self.guard.conditions.iter().any(|condition| condition.field_test().is_some());
+        tests_field || self.returned.is_some() || self.reply_record.is_some()
+    }
+
+    pub(super) async fn amend(self, backend: &impl Backend, key: Bytes, path: String, amend: Amend) -> Result<Written, Failure> {
+        let expiry = self.expiry.filter(|expiry| *expiry != Expiry::Keep);
+        let write = Operation::from(Amendment { path: path.clone(), amend, expiry });
+        self.write_under_guard(backend, key, path, write.into()).await
+    }
+
+    /// `path` is the one that the write changes.
+    async fn write_under_guard(
+        self,
+        backend: &impl Backend,
+        key: Bytes,
+        path: String,
+        write: StepWrite,
+    ) -> Result<Written, Failure> {
+        let tests_path = self.guard.scope == Scope::Key && self.guard.conditions.contains(&Condition::Absent) && !path.is_empty();
+        let guard = self.guard.clone().into_step(key.clone());
+        let steps = if tests_path {
             // The first and last steps report the tags of the whole key, while the guard tests only the path.
-            Some(path) => vec![KeyStep::new(key.clone()), guard.at(Part::Path(path)), KeyStep::new(key).then(write)],
-            None => vec![guard.then(write)],
+            vec![KeyStep::new(key.clone()), guard.at(Part::Path(path)), KeyStep::new(key.clone()).then(write)]
+        } else {
+            vec![guard.then(write)]
         };
-        Ok(TransactionRequest { deadline_ms, ..TransactionRequest::new(steps) })
+
+        Ok(match self.transact(backend, key, steps).await? {
+            (outcome, None) => Written::Transacted(outcome),
+            (outcome, Some(value)) => Written::Returned(outcome, value),
+        })
+    }
+
+    /// Runs steps on a key. Returns their outcome, and the value that was asked for, if there is one.
+    pub(super) async fn transact(
+        &self,
+        backend: &impl Backend,
+        key: Bytes,
+        mut steps: Vec<KeyStep>,
+    ) -> Result<(TransactionOutcome, Option<Box<Found>>), Failure> {
+        // The write has succeeded by then, so the siblings of another field must not look like its failure.
+        steps.extend(self.returned.clone().map(|path| KeyStep::on(key, Part::Path(path)).returning_value()));
+        let transaction = TransactionRequest { deadline_ms: self.deadline_ms, ..TransactionRequest::new(steps) };
+        let mut outcome = backend.transact(transaction.once(self.reply_record)).await?;
+
+        let has_value = self.returned.is_some() && outcome.succeeded();
+        let value = outcome.results.pop_if(|_| has_value).and_then(|result| result.previous);
+        Ok((outcome, value.map(Box::new)))
     }
 }
 
@@ -244,17 +302,20 @@ impl Written {
         let receipt = match self {
             Written::Plain(receipt) => Some(receipt),
             Written::Missing => None,
-            Written::Transacted(mut outcome) => outcome.results.pop().and_then(|result| result.receipt),
+            Written::Transacted(mut outcome) | Written::Returned(mut outcome, _) => {
+                outcome.results.pop().and_then(|result| result.receipt)
+            }
         };
         receipt.ok_or_else(unexpected_reply)
     }
 
-    pub(crate) fn into_verdict(self) -> Result<Verdict, Failure> {
-        let plain = |receipt| Verdict::Applied { receipt, previous_etag: None, etag: None, fencing_token: 0 };
+    pub fn into_verdict(self) -> Result<Verdict, Failure> {
+        let plain = |receipt| Verdict::Applied { receipt, previous_etag: None, etag: None, fencing_token: 0, value: None };
         match self {
             Written::Plain(receipt) => Ok(plain(Some(Box::new(receipt)))),
             Written::Missing => Ok(plain(None)),
             Written::Transacted(outcome) => Verdict::of(outcome),
+            Written::Returned(outcome, value) => Ok(Verdict::of(outcome)?.with_value(Some(value))),
         }
     }
 }
@@ -268,7 +329,16 @@ impl Verdict {
 
         Ok(match failed_condition {
             Some(index) => Verdict::ConditionFailed { index: index as usize, current: previous_etag },
-            None => Verdict::Applied { receipt: last.receipt.map(Box::new), previous_etag, etag: last.etag, fencing_token },
+            None => {
+                Verdict::Applied { receipt: last.receipt.map(Box::new), previous_etag, etag: last.etag, fencing_token, value: None }
+            }
         })
+    }
+
+    pub(super) fn with_value(mut self, returned: Option<Box<Found>>) -> Verdict {
+        if let Verdict::Applied { value, .. } = &mut self {
+            *value = returned;
+        }
+        self
     }
 }

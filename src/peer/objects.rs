@@ -127,6 +127,7 @@ fn check_reserved_read(key: &[u8]) -> Result<(), Failure> {
 
 fn check_step(step: &KeyStep) -> Result<(), Failure> {
     match &step.write {
+        _ if step.writes_record() => return Ok(()),
         Some(StepWrite::Evict) => {
             return Err(Failure::new(FailureKind::BadRequest, "only peers evict keys; delete the key instead"));
         }

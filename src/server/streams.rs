@@ -109,7 +109,16 @@ async fn upload(client: &LocalClient, request: UploadRequest, source: Frames<'_>
     let UploadRequest { operation, content_type, expiry, context, length, w, strict, deadline_ms, .. } = request;
     let KeyOperation { key, path, conditions, mutation, wants_value, last_writer_wins, .. } = operation;
     let guard = Guard { scope: Scope::Path(path), conditions, wants_value, last_writer_wins };
-    let options = WriteOptions { expiry: Some(expiry), guard, context, w, strict, deadline_ms, wants_context: true };
+    let options = WriteOptions {
+        expiry: Some(expiry),
+        guard,
+        context,
+        w,
+        strict,
+        deadline_ms,
+        wants_context: true,
+        ..WriteOptions::default()
+    };
     let upload = Upload { key, content_type, length, options };
 
     let is_restore = matches!(mutation, Some(Mutation::Restore(..)));
@@ -124,7 +133,7 @@ async fn upload(client: &LocalClient, request: UploadRequest, source: Frames<'_>
                 .map_err(|error| Failure::new(FailureKind::BadRequest, error.to_string()))?;
             match upload.into_write(body).send(client).await? {
                 Written::Plain(receipt) => Ok(StreamReply::Written(Box::new(receipt))),
-                Written::Transacted(outcome) => Ok(StreamReply::Transacted(outcome)),
+                Written::Transacted(outcome) | Written::Returned(outcome, _) => Ok(StreamReply::Transacted(outcome)),
                 Written::Missing => Err(unexpected_reply()),
             }
         }

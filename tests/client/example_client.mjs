@@ -95,6 +95,14 @@ test("siblings are cut like other documents", async () => {
   assert.deepEqual(Object.fromEntries(found), { "cut:plain": [kept], "cut:siblings": [kept, kept] });
 });
 
+test("patches and appends test fields and return values", async () => {
+  const db = connect();
+  await db.put("job", { state: "a&b" });
+  assert.deepEqual(await db.append("job", ["log"], [1], { when: ['state="a&b"'] }), [[1]]);
+  assert.deepEqual(await db.patch("job", { state: "done" }, { when: ["log exists"] }), { state: "done", log: [[1]] });
+  await assert.rejects(db.patch("job", {}, { when: ['state="a&b"'] }), /412/);
+});
+
 test("a false condition is definite", async () => {
   const db = connect();
   const operations = [
@@ -102,7 +110,7 @@ test("a false condition is definite", async () => {
     { key: "{t}request", if_absent: true, json: true },
   ];
   assert.equal((await db.transact(operations)).results[0].sum, 1);
-  const error = await db.transact(operations, { guarded: true }).catch((thrown) => thrown);
+  const error = await db.transact(operations).catch((thrown) => thrown);
   assert.deepEqual([error.status, error.problem.operation, error.outcomeUnknown], [412, 1, false]);
 });
 
@@ -118,11 +126,12 @@ async function withServer(handler, use) {
 }
 
 // The status and `outcomeUnknown` of the call's error, if any. It must use up exactly these answers, each a status or "drop".
-async function outcome(call, answers) {
+async function outcome(call, answers, keys = []) {
   const tokens = [];
   const handler = (request, response) => {
     const answer = answers[tokens.length] ?? "drop";
     tokens.push(request.headers.authorization);
+    keys.push(request.headers["idempotency-key"]);
     request.resume().on("end", () => (answer === "drop" ? response.destroy() : response.writeHead(answer).end()));
   };
   const use = (url) => call(new Client([peers[0], url, url], { token: "secret", timeoutMs: 60_000 }));
@@ -131,15 +140,16 @@ async function outcome(call, answers) {
   return result;
 }
 
-test("what could apply twice is repeated only if nothing was done", async () => {
-  for (const call of [(db) => db.increment("k"), (db) => db.transact([])]) {
-    assert.equal(await outcome(call, [503, 204]), undefined);
+test("what could apply twice is repeated with one key", async () => {
+  const keys = [];
+  for (const call of [(db) => db.increment("k"), (db) => db.transact([]), (db) => db.patch("k", {}), (db) => db.append("k", [], 1)]) {
+    assert.equal(await outcome(call, ["drop", 204], keys), undefined);
+    assert.equal(keys.at(-1), keys.at(-2));
     assert.deepEqual(await outcome(call, [503, 503]), [503, false]);
-    assert.deepEqual(await outcome(call, [400]), [400, false]);
-    assert.deepEqual(await outcome(call, [502]), [502, true]);
-    assert.deepEqual(await outcome(call, [504]), [504, true]);
-    assert.deepEqual(await outcome(call, ["drop"]), [undefined, true]);
+    assert.deepEqual(await outcome(call, [504, 503]), [503, true]);
+    assert.deepEqual(await outcome(call, [502, 412]), [412, false]);
   }
+  assert.equal(new Set(keys).size, 4);
 });
 
 test("other writes are repeated, and remember an unknown attempt", async () => {
@@ -147,7 +157,6 @@ test("other writes are repeated, and remember an unknown attempt", async () => {
     (db) => db.put("k", 1),
     (db) => db.delete("k"),
     (db) => db.changeSet("k", { add: ["a"] }),
-    (db) => db.transact([], { guarded: true }),
   ]) {
     assert.equal(await outcome(call, ["drop", 204]), undefined);
     assert.deepEqual(await outcome(call, [504, 503]), [503, true]);

@@ -83,11 +83,17 @@ class RealPeers(unittest.TestCase):
         found = dict(self.db.scan("cut:", fields=[r"a\.b.c", r"\e", "list.0", "flat.x"]))
         self.assertEqual(found, {"cut:plain": [kept], "cut:siblings": [kept, kept]})
 
+    def test_patches_and_appends_test_fields_and_return_values(self):
+        self.db.put("job", {"state": "a&b"})
+        self.assertEqual(self.db.append("job", ["log"], [1], when=['state="a&b"']), [[1]])
+        self.assertEqual(self.db.patch("job", {"state": "done"}, when=["log exists"]), {"state": "done", "log": [[1]]})
+        self.assertRaisesRegex(HengeError, "412", self.db.patch, "job", {}, when=['state="a&b"'])
+
     def test_a_false_condition_is_definite(self):
         operations = [{"key": "{t}count", "increment": 1}, {"key": "{t}request", "if_absent": True, "json": True}]
         self.assertEqual(self.db.transact(operations)["results"][0]["sum"], 1)
         with self.assertRaises(HengeError) as raised:
-            self.db.transact(operations, guarded=True)
+            self.db.transact(operations)
         error = raised.exception
         self.assertEqual((error.status, error.problem["operation"], error.outcome_unknown), (412, 1, False))
 
@@ -99,6 +105,7 @@ class Scripted(BaseHTTPRequestHandler):
         self.rfile.read(int(self.headers.get("Content-Length", 0)))
         self.server.tokens.append(self.headers["Authorization"])
         self.server.targets.append(self.path)
+        self.server.keys.append(self.headers["Idempotency-Key"])
         answer = self.server.answers.pop(0)
         if isinstance(answer, dict):
             self.send_response_only(200)
@@ -108,7 +115,7 @@ class Scripted(BaseHTTPRequestHandler):
             self.send_response_only(answer)
             self.end_headers()
 
-    do_GET = do_PUT = do_POST = do_DELETE = answer
+    do_GET = do_PUT = do_PATCH = do_POST = do_DELETE = answer
 
 
 class Retries(unittest.TestCase):
@@ -117,6 +124,7 @@ class Retries(unittest.TestCase):
         with ThreadingHTTPServer(("127.0.0.1", 0), Scripted) as server:
             server.answers, server.tokens = list(answers), []
             server.targets = self.targets = []
+            server.keys = self.keys = []
             threading.Thread(target=server.serve_forever, args=[0.001]).start()
             url = f"http://127.0.0.1:{server.server_port}"
             try:
@@ -127,20 +135,27 @@ class Retries(unittest.TestCase):
                 server.shutdown()
                 self.assertEqual(server.tokens, ["Bearer secret"] * len(answers))
 
-    def test_what_could_apply_twice_is_repeated_only_if_nothing_was_done(self):
-        for call in [lambda db: db.increment("k"), lambda db: db.transact([])]:
-            self.assertIsNone(self.outcome(call, [503, 204]))
+    def test_what_could_apply_twice_is_repeated_with_one_key(self):
+        keys = set()
+        for call in [
+            lambda db: db.increment("k"),
+            lambda db: db.transact([]),
+            lambda db: db.patch("k", {}),
+            lambda db: db.append("k", [], 1),
+        ]:
+            self.assertIsNone(self.outcome(call, ["drop", 204]))
+            self.assertEqual(self.keys[0], self.keys[1])
+            keys.add(self.keys[0])
             self.assertEqual(self.outcome(call, [503, 503]), (503, False))
-            self.assertEqual(self.outcome(call, [400]), (400, False))
-            for answer, status in [(502, 502), (504, 504), ("drop", None)]:
-                self.assertEqual(self.outcome(call, [answer]), (status, True))
+            self.assertEqual(self.outcome(call, [504, 503]), (503, True))
+            self.assertEqual(self.outcome(call, [502, 412]), (412, False))
+        self.assertEqual(len(keys), 4)
 
     def test_other_writes_are_repeated_and_remember_an_unknown_attempt(self):
         for call in [
             lambda db: db.put("k", 1),
             lambda db: db.delete("k"),
             lambda db: db.change_set("k", add=["a"]),
-            lambda db: db.transact([], guarded=True),
         ]:
             self.assertIsNone(self.outcome(call, ["drop", 204]))
             self.assertEqual(self.outcome(call, [504, 503]), (503, True))

@@ -5,10 +5,12 @@
 //! `Name=…` is a header, and any other word is the body. `#` is the key, and `@` another with its hash tag. Words that begin with
 //! `$` are [filled in](super::requests).
 
-use super::model::Meaning::{self, Atomic, Context, ExpireKey, IfAbsent, IfKeyMatches, IfPathMatches, Neutral, Renew, Written};
+use super::model::Meaning::{
+    self, Atomic, Context, ExpireKey, IfAbsent, IfDocument, IfKeyMatches, IfPathMatches, Neutral, Renew, Written,
+};
 use super::model::Step::{
-    self, AddMember, Append, At, Delete, Expire, FirstByte, If, Increment, IncrementFloat, Needs, Only, Overwrite, Put,
-    RemoveMember, Revise, Set, Update, With,
+    self, AddMember, Append, AppendElement, At, Delete, Expire, FirstByte, If, Increment, IncrementFloat, Needs, Only, Overwrite,
+    Put, RemoveMember, Revise, Set, Update, With,
 };
 use super::model::Ttl::{Is, Keep, OfKey};
 use super::model::{Key, MEMBER, Minutes, NEVER, Parts};
@@ -64,6 +66,8 @@ const HTTP: &[Way] = &[
     (r#"POST /doc/# .add=["new"]"#, &[AddMember("")]),
     (r#"POST /doc/# .remove=["name"]"#, &[RemoveMember("")]),
     (r#"POST /doc/#/tags .add=["new"] .remove=["name"]"#, &[AddMember("tags"), RemoveMember("tags")]),
+    ("POST /doc/# .append=[7]", &[AppendElement("")]),
+    ("POST /doc/#/list .append=[7]", &[AppendElement("list")]),
     ("DELETE /doc/#", DELETE),
     ("DELETE /doc/# ?path=n", DELETE_N),
     ("DELETE /doc/#/n", DELETE_N),
@@ -79,6 +83,8 @@ const HTTP: &[Way] = &[
     (r#"POST /transact .merge={"n":20,"name":null,"rank":1}"#, MERGE),
     ("POST /transact .increment=5", &[Increment("", 5, "json 0")]),
     (r#"POST /transact .path="n" .increment=5"#, &[Increment("n", 5, "json 0")]),
+    (r#"POST /transact .path="list" .append=[7]"#, &[AppendElement("list")]),
+    (r#"POST /transact .path="tags" .add=["new"] .remove=["name"]"#, &[AddMember("tags"), RemoveMember("tags")]),
     ("POST /transact .delete=true", DELETE),
     (r#"POST /transact .path="n" .delete=true"#, DELETE_N),
 ];
@@ -89,6 +95,7 @@ const COMMAND_LINE: &[Way] = &[
     ("henge put # --type=text/plain --file=$FILE", PUT_TEXT),
     ("henge patch #.n 20", SET_N),
     (r#"henge patch # --merge={"n":20,"name":null,"rank":1}"#, MERGE),
+    ("henge patch #.list --append 7", &[AppendElement("list")]),
     ("henge incr # 5", COUNT),
     ("henge incr # --path=n 5", COUNT_N),
     ("henge expire # 2h", &[Needs(Key::exists), Expire(TWO_HOURS)]),
@@ -230,6 +237,8 @@ pub const OPTIONS: &[(&str, Meaning)] = &[
     ("Henge-Context=$CONTEXT", Context),
     (r#"If-Match="$ETAG""#, IfPathMatches),
     ("If-None-Match=*", IfAbsent),
+    ("?if=nothing missing", IfDocument),
+    ("Idempotency-Key=#", Neutral),
     (".ttl=7200", Written(Is(TWO_HOURS))),
     (r#".ttl="keep""#, Written(Keep)),
     (r#".ttl="never""#, Written(Is(NEVER))),
@@ -238,6 +247,7 @@ pub const OPTIONS: &[(&str, Meaning)] = &[
     (r#".context="$CONTEXT""#, Context),
     (r#".if_match="$ETAG""#, IfPathMatches),
     (".if_absent=true", IfAbsent),
+    (r#".if="nothing missing""#, IfDocument),
     ("--ttl=2h", Written(Is(TWO_HOURS))),
     ("--keep-ttl", Written(Keep)),
     ("--persist", Written(Is(NEVER))),
@@ -248,6 +258,7 @@ pub const OPTIONS: &[(&str, Meaning)] = &[
     ("--context=$CONTEXT", Context),
     ("--if-match=$ETAG", IfKeyMatches),
     ("--if-absent", IfAbsent),
+    ("--if=nothing missing", IfDocument),
     ("ttl()", Written(Is(TWO_HOURS))),
     ("persist()", Written(Is(NEVER))),
     ("context()", Context),
@@ -264,6 +275,10 @@ pub const CONTRADICTIONS: &[&str] = &[
     "?expire ?w=all",
     "?expire Henge-Context",
     "$LARGE ?w=all",
+    ".append ?w=all",
+    ".append Henge-Context",
+    "--append --w",
+    "--append --context",
     ".ttl .delete",
     r#".ttl .if_match="*""#,
     ".ttl=7200 .path .increment",
@@ -284,7 +299,7 @@ pub const EXCLUDED: &[(&str, &str)] = &[
     ("henge shell, henge bench", "they send the requests of other commands"),
     ("DELETE /keys, --prefix, --all, --yes, FLUSHDB, FLUSHALL", "they delete many keys, whatever those hold"),
     ("PFADD, PFMERGE, RESTORE, RESTORE-ASKING", "their bytes are binary, and tests/resp/payloads.rs compares them with Redis's"),
-    ("?receipt, --verbose, --print-context, --etag", "they change only the output"),
+    ("?receipt, ?return, .return, --return, --verbose, --print-context, --etag", "they change only the output"),
     ("?deadline, --deadline, --attempts, Henge-Checksum", "they only decide whether a request fails"),
     (".key, --db", "they name the key"),
     ("?w=quorum", "it is the default"),

@@ -57,6 +57,8 @@ pub enum Step {
     AddMember(&'static str),
     /// Removes the member `name`, which is also a field of the documents.
     RemoveMember(&'static str),
+    /// Appends the element 7 to the array at a path.
+    AppendElement(&'static str),
     /// Appends `!` to the text of the value.
     Append,
     /// Like SET, it stores no content type.
@@ -85,6 +87,8 @@ pub enum Meaning {
     IfPathMatches,
     IfKeyMatches,
     IfAbsent,
+    /// A condition that every document meets.
+    IfDocument,
     /// A Redis command runs in a block or a script.
     Atomic,
 }
@@ -98,6 +102,7 @@ pub fn edited(text: &str) -> String {
 pub fn target(steps: &[Step]) -> &'static str {
     let path = |step: &Step| match *step {
         Step::At(path) | Step::Set(path, _) | Step::Delete(path) | Step::Increment(path, ..) => Some(path),
+        Step::AddMember(path) | Step::AppendElement(path) => Some(path),
         _ => None,
     };
     steps.iter().find_map(path).unwrap_or_default()
@@ -148,6 +153,7 @@ impl Key {
                 }
                 Meaning::IfPathMatches => require(self.has(target(steps)))?,
                 Meaning::IfKeyMatches => require(self.exists())?,
+                Meaning::IfDocument => require(self.exists() && !self.is_bytes())?,
                 Meaning::IfAbsent => require(!self.has(target(steps)))?,
             }
         }
@@ -175,6 +181,10 @@ impl Key {
                 Step::AddMember(path) | Step::RemoveMember(path) if !key.has_room_for_set(path) => return None,
                 Step::AddMember(path) => key.0.extend([part(&child(path, "new"), MEMBER)]),
                 Step::RemoveMember(path) => key.0.retain(|other, _| *other != child(path, "name")),
+                Step::AppendElement(path) => {
+                    let array = part(path, &key.with_element(path)?);
+                    if path.is_empty() { key.0.extend([array]) } else { key.set_field(array)? }
+                }
                 Step::Append => key.0 = [part("", &key.appended())].into(),
                 Step::FirstByte(edit) => key.0 = [part("", &key.with_first_byte(edit)?)].into(),
                 Step::Expire(minutes) => key.0.values_mut().for_each(|part| part.ttl = minutes),
@@ -219,6 +229,14 @@ impl Key {
 
         let sum = value.replace(digits, &(before + f64::from(amount)).to_string());
         Some(if is_float { sum.replace("counter", if path.is_empty() { "bytes" } else { "json" }) } else { sum })
+    }
+
+    fn with_element(&self, path: &str) -> Option<String> {
+        require(path.is_empty() || !self.exists() || self.is_object())?;
+        if !self.has(path) {
+            return Some("json [7]".into());
+        }
+        Some(format!("json [{},7]", self.0.get(path)?.value.strip_circumfix("json [", "]")?))
     }
 
     fn appended(&self) -> String {

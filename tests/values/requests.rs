@@ -129,7 +129,11 @@ impl Attempt<'_> {
         // The options must come before any `--`.
         words[2..].rotate_right(self.variant.options.len());
         let output = self.store.cli(&Vec::from_iter(words[1..].iter().map(String::as_str))).await;
-        if output.code == Some(0) { Outcome::Done } else { Outcome::error(matches!(output.code, Some(1 | 4 | 7)), output.stderr) }
+        if output.code == Some(0) {
+            Outcome::Done
+        } else {
+            Outcome::error(matches!(output.code, Some(1 | 2 | 4 | 7)), output.stderr)
+        }
     }
 
     async fn redis(&self, mut words: Vec<String>, redis: &mut Redis) -> Outcome {

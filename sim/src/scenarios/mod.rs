@@ -1,6 +1,7 @@
 //! Scripted scenarios without random faults. The oracles check the final state as for any seed.
 
 mod abandonment;
+mod amendments;
 mod appends;
 mod changes;
 mod channels;

@@ -4,6 +4,7 @@ use super::{BoxFuture, Db, DeleteBuilder, Error, WriteBuilder, timeout_ms};
 use crate::message::{Condition, ETag, Transaction, TransactionOutcome};
 use crate::ops::Verdict;
 use bytes::Bytes;
+use serde::de::DeserializeOwned;
 use std::time::Duration;
 
 /// A conditional write that took effect. After a delete the key may be gone, so `Tag` is `Option<ETag>`.
@@ -30,7 +31,7 @@ impl Committed<Option<ETag>> {
     }
 }
 
-/// A write or delete with a condition. It fails with [`Error::ConditionFailed`] if that is false.
+/// A write or delete with conditions. It fails with [`Error::ConditionFailed`] if one is false.
 ///
 /// It needs a majority of the key's owners and supersedes all siblings, so it cannot have a `quorum` or a `context`.
 #[derive(Debug)]
@@ -38,13 +39,26 @@ impl Committed<Option<ETag>> {
 #[non_exhaustive]
 pub struct ConditionalBuilder<B> {
     pub(super) write: B,
-    pub(super) condition: Condition,
+    pub(super) conditions: Vec<Condition>,
+}
+
+impl<B> ConditionalBuilder<B> {
+    /// Adds a condition on a field; see [`WriteBuilder::when`].
+    pub fn when(mut self, condition: &str) -> Self {
+        self.conditions.push(Condition::Meets(condition.into()));
+        self
+    }
 }
 
 impl ConditionalBuilder<WriteBuilder> {
     /// See [`WriteBuilder::ttl`].
     pub fn ttl(self, ttl: Duration) -> Self {
         Self { write: self.write.ttl(ttl), ..self }
+    }
+
+    /// See [`WriteBuilder::returning`].
+    pub async fn returning<T: DeserializeOwned>(self) -> Result<T, Error> {
+        self.write.returning_if(self.conditions).await
     }
 
     /// Overrides the request timeout, up to 60 s.
@@ -58,7 +72,7 @@ impl IntoFuture for ConditionalBuilder<WriteBuilder> {
     type IntoFuture = BoxFuture<'static, Committed>;
 
     fn into_future(self) -> Self::IntoFuture {
-        Box::pin(async move { self.write.send_if(self.condition).await?.require_etag() })
+        Box::pin(async move { self.write.send_if(self.conditions).await?.require_etag() })
     }
 }
 
@@ -79,7 +93,7 @@ impl IntoFuture for ConditionalBuilder<DeleteBuilder> {
     type IntoFuture = BoxFuture<'static, Committed<Option<ETag>>>;
 
     fn into_future(self) -> Self::IntoFuture {
-        Box::pin(self.write.send_if(self.condition))
+        Box::pin(self.write.into_write().send_if(self.conditions))
     }
 }
 

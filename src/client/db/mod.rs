@@ -116,6 +116,19 @@ impl Db {
         WriteBuilder::new(self, copy(key), Ok(Change::Increment { path: String::new(), amount }))
     }
 
+    /// Appends an element to the array at a dotted path, or creates that array. Concurrent appends all count, in one order.
+    ///
+    /// It needs a majority of the key's owners, and takes no quorum or context. An array with siblings is refused.
+    ///
+    /// ```no_run
+    /// # async fn example(db: henge::Db) -> Result<(), henge::Error> {
+    /// let ticket: serde_json::Value = db.append("ticket:7", "comments", "On it").when(r#"status="open""#).returning().await?;
+    /// # Ok(()) }
+    /// ```
+    pub fn append(&self, key: impl AsRef<[u8]>, path: &str, element: &(impl Serialize + ?Sized)) -> WriteBuilder {
+        WriteBuilder::appending(self, copy(key), path, to_json(&[element]))
+    }
+
     /// Deletes a key. Succeeds even if it does not exist.
     pub fn delete(&self, key: impl AsRef<[u8]>) -> DeleteBuilder {
         DeleteBuilder::new(self, copy(key))

@@ -3,42 +3,33 @@
 use super::builder::ConditionalBuilder;
 use super::{BoxFuture, CausalContext, Committed, Db, Error, GetBuilder, Siblings, timeout_ms};
 use crate::limits::VALUE_BYTES_MAX;
-use crate::message::{Body, Condition, ETag, Expiry, Failure, FailureKind, Quorum, Receipt};
-use crate::ops::{Change, Guard, Write, WriteOptions, Written, invalid};
+use crate::message::{Body, Condition, ETag, Expiry, Failure, FailureKind, Quorum};
+use crate::ops::siblings::to_bytes;
+use crate::ops::{Append, Change, Guard, Verdict, Write, WriteOptions, Written, invalid};
 use bytes::Bytes;
+use serde::de::DeserializeOwned;
 use std::time::Duration;
 
+#[derive(Debug)]
+enum Payload {
+    Change(Change),
+    /// A dotted path, and a JSON array of the elements to append there.
+    Append(String, Bytes),
+}
+
 /// Refuses options that would be ignored, and a value that needs a stream.
-fn check(write: &Write) -> Result<(), Failure> {
-    let WriteOptions { guard, w, context, .. } = &write.options;
-    match &write.change {
-        _ if !guard.is_empty() && (*w != Quorum::Default || !context.is_empty()) => {
-            Err(invalid("a conditional write takes no quorum or context"))
+fn check(payload: &Payload, options: &WriteOptions) -> Result<(), Failure> {
+    let is_transaction = options.needs_transaction() || matches!(payload, Payload::Append(..));
+    match payload {
+        _ if is_transaction && (options.w != Quorum::Default || !options.context.is_empty()) => {
+            Err(invalid("a conditional write, an append or a write that returns its value takes no quorum or context"))
         }
-        Change::Put(Body::Bytes(value)) if value.len() > VALUE_BYTES_MAX => {
+        Payload::Change(Change::Put(Body::Bytes(value))) if value.len() > VALUE_BYTES_MAX => {
             let message = format!("`put` takes at most {VALUE_BYTES_MAX} bytes, got {}; use `Db::put_stream`", value.len());
             Err(Failure::new(FailureKind::TooLarge, message))
         }
         _ => Ok(()),
     }
-}
-
-async fn send(db: Db, key: Bytes, change: Change, options: WriteOptions) -> Result<Receipt, Error> {
-    let write = Write { key, change, options };
-    check(&write)?;
-    Ok(write.send(&db.client).await.and_then(Written::into_receipt)?)
-}
-
-async fn send_if(
-    db: Db,
-    key: Bytes,
-    change: Change,
-    options: WriteOptions,
-    condition: Condition,
-) -> Result<Committed<Option<ETag>>, Error> {
-    let write = Write { key: key.clone(), change, options: WriteOptions { guard: Guard::of([condition]), ..options } };
-    check(&write)?;
-    Committed::from_verdict(key, write.send(&db.client).await?.into_verdict()?)
 }
 
 /// At least 1 ms, and within the range of the protocol.
@@ -69,7 +60,7 @@ macro_rules! common_options {
     };
 }
 
-/// Options for [`Db::put`], [`Db::put_json`], [`Db::patch`] and [`Db::increment`].
+/// Options for [`Db::put`], [`Db::put_json`], [`Db::patch`], [`Db::append`] and [`Db::increment`].
 #[derive(Debug)]
 #[must_use = "nothing is sent until this is awaited"]
 #[non_exhaustive]
@@ -77,13 +68,18 @@ pub struct WriteBuilder {
     db: Db,
     key: Bytes,
     /// A serialization error is deferred to `.await`, so that a call needs only one `?`.
-    change: Result<Change, Error>,
+    payload: Result<Payload, Error>,
     options: WriteOptions,
 }
 
 impl WriteBuilder {
     pub(super) fn new(db: &Db, key: Bytes, change: Result<Change, Error>) -> Self {
-        WriteBuilder { db: db.clone(), key, change, options: WriteOptions::default() }
+        WriteBuilder { db: db.clone(), key, payload: change.map(Payload::Change), options: WriteOptions::default() }
+    }
+
+    pub(super) fn appending(db: &Db, key: Bytes, path: &str, elements: Result<Bytes, Error>) -> Self {
+        let payload = elements.map(|elements| Payload::Append(path.into(), elements));
+        WriteBuilder { db: db.clone(), key, payload, options: WriteOptions::default() }
     }
 
     common_options!();
@@ -108,24 +104,63 @@ impl WriteBuilder {
         self
     }
 
-    /// Writes only if the key or, for a patch, its path does not exist. An increment cannot be conditional.
+    /// Writes only if the key or, for a patch, its path does not exist.
     pub fn if_absent(self) -> ConditionalBuilder<Self> {
-        ConditionalBuilder { write: self, condition: Condition::Absent }
+        ConditionalBuilder { write: self, conditions: vec![Condition::Absent] }
     }
 
     /// Writes only if the whole key still has this tag, from [`GetBuilder::with_etag`] or a conditional write.
     pub fn if_match(self, etag: ETag) -> ConditionalBuilder<Self> {
-        ConditionalBuilder { write: self, condition: Condition::Matches(vec![etag]) }
+        ConditionalBuilder { write: self, conditions: vec![Condition::Matches(vec![etag])] }
     }
 
-    pub(super) async fn send_if(self, condition: Condition) -> Result<Committed<Option<ETag>>, Error> {
-        send_if(self.db, self.key, self.change?, self.options, condition).await
+    /// Writes only if the document meets this condition of a query, such as `status="open"`. If the field has siblings, each must.
+    pub fn when(self, condition: &str) -> ConditionalBuilder<Self> {
+        ConditionalBuilder { write: self, conditions: Vec::new() }.when(condition)
+    }
+
+    /// Sends the write as a transaction, and returns the whole value right after it. Of any siblings, that has the newest.
+    ///
+    /// [`Error::Json`] may mean that the write has taken effect, but the value is not a `T`.
+    pub async fn returning<T: DeserializeOwned>(self) -> Result<T, Error> {
+        self.returning_if(Vec::new()).await
+    }
+
+    pub(super) async fn returning_if<T: DeserializeOwned>(mut self, conditions: Vec<Condition>) -> Result<T, Error> {
+        self.options.returned = Some(String::new());
+        let key = self.key.clone();
+        match self.guarded(conditions).send().await?.into_verdict()? {
+            Verdict::ConditionFailed { current, .. } => Err(Error::ConditionFailed { key, current }),
+            Verdict::Applied { value, .. } => {
+                let json = value.and_then(|found| found.value).map_or(Bytes::from_static(b"null"), |value| to_bytes(&value));
+                Ok(serde_json::from_slice(&json)?)
+            }
+        }
+    }
+
+    pub(super) async fn send_if(self, conditions: Vec<Condition>) -> Result<Committed<Option<ETag>>, Error> {
+        Committed::from_verdict(self.key.clone(), self.guarded(conditions).send().await?.into_verdict()?)
+    }
+
+    fn guarded(mut self, conditions: Vec<Condition>) -> Self {
+        self.options.guard = Guard::of(conditions);
+        self
+    }
+
+    async fn send(self) -> Result<Written, Error> {
+        let WriteBuilder { db, key, payload, options } = self;
+        let payload = payload?;
+        check(&payload, &options)?;
+        Ok(match payload {
+            Payload::Change(change) => Write { key, change, options }.send(&db.client).await?,
+            Payload::Append(path, elements) => Box::pin(Append { key, path, elements, options }.send(&db.client)).await?,
+        })
     }
 
     /// Sends the write and returns its context, for a later write or a [`session`](GetBuilder::session) read.
     pub async fn returning_context(mut self) -> Result<CausalContext, Error> {
         self.options.wants_context = true;
-        Ok(CausalContext(send(self.db, self.key, self.change?, self.options).await?.context))
+        Ok(CausalContext(self.send().await?.into_receipt()?.context))
     }
 }
 
@@ -134,7 +169,7 @@ impl IntoFuture for WriteBuilder {
     type IntoFuture = BoxFuture<'static, ()>;
 
     fn into_future(self) -> Self::IntoFuture {
-        Box::pin(async move { send(self.db, self.key, self.change?, self.options).await.map(drop) })
+        Box::pin(async move { self.send().await.map(drop) })
     }
 }
 
@@ -170,16 +205,22 @@ impl DeleteBuilder {
 
     /// Deletes nothing, and fails if the key or path exists.
     pub fn if_absent(self) -> ConditionalBuilder<Self> {
-        ConditionalBuilder { write: self, condition: Condition::Absent }
+        ConditionalBuilder { write: self, conditions: vec![Condition::Absent] }
     }
 
     /// Deletes only if the whole key still has this tag, from [`GetBuilder::with_etag`] or a conditional write.
     pub fn if_match(self, etag: ETag) -> ConditionalBuilder<Self> {
-        ConditionalBuilder { write: self, condition: Condition::Matches(vec![etag]) }
+        ConditionalBuilder { write: self, conditions: vec![Condition::Matches(vec![etag])] }
     }
 
-    pub(super) async fn send_if(self, condition: Condition) -> Result<Committed<Option<ETag>>, Error> {
-        send_if(self.db, self.key, Change::Delete { path: self.path }, self.options, condition).await
+    /// Deletes only if the document meets this condition; see [`WriteBuilder::when`].
+    pub fn when(self, condition: &str) -> ConditionalBuilder<Self> {
+        ConditionalBuilder { write: self, conditions: Vec::new() }.when(condition)
+    }
+
+    pub(super) fn into_write(self) -> WriteBuilder {
+        let DeleteBuilder { db, key, path, options } = self;
+        WriteBuilder { db, key, payload: Ok(Payload::Change(Change::Delete { path })), options }
     }
 }
 
@@ -188,7 +229,7 @@ impl IntoFuture for DeleteBuilder {
     type IntoFuture = BoxFuture<'static, ()>;
 
     fn into_future(self) -> Self::IntoFuture {
-        Box::pin(async move { send(self.db, self.key, Change::Delete { path: self.path }, self.options).await.map(drop) })
+        self.into_write().into_future()
     }
 }
 

@@ -4,6 +4,7 @@ mod coalesce;
 mod dry_run;
 mod evict;
 mod keys;
+mod once;
 mod restore;
 mod step;
 
@@ -12,7 +13,9 @@ use crate::consensus::Delta;
 use crate::coordinator::Cutoff;
 use crate::limits::{CLOCK_AHEAD_MS_MAX, ROUND_BYTES_MAX, ROUND_BYTES_TARGET, ROUND_SEARCH_BYTES_MAX};
 use crate::message::writes::{MergeResult, MergedWrite};
-use crate::message::{Attempt, Detail, Failure, FailureKind, KeyResult, TransactionOutcome, TransactionRequest, TransactionResult};
+use crate::message::{
+    Attempt, Detail, Failure, FailureKind, KeyResult, KeyStep, TransactionOutcome, TransactionRequest, TransactionResult,
+};
 use crate::vclock::{Dot, DotSet, Entry, HybridClock, SigningKeys, has_no_versions, pack, unpack};
 use bytes::Bytes;
 pub(crate) use dry_run::DryRun;
@@ -115,13 +118,18 @@ impl<'a> Evaluator<'a> {
 
     /// Evaluates a transaction. Its reply, even a failure, holds only if the deltas are chosen. Its receipts list no acks yet.
     pub fn run(&mut self, transaction: &TransactionRequest) -> TransactionResult {
-        if transaction.is_eviction() {
-            return self.evict(transaction);
+        match transaction.reply_record() {
+            Some(record) => self.run_once(transaction, record),
+            None if transaction.is_eviction() => self.evict(transaction),
+            None => self.run_steps(transaction, &transaction.steps),
         }
+    }
+
+    fn run_steps(&mut self, transaction: &TransactionRequest, steps: &[KeyStep]) -> TransactionResult {
         self.detail = transaction.detail;
 
         let mut entries: SmallVec<(&Bytes, Entry), 1> = SmallVec::new();
-        for key in transaction.keys() {
+        for KeyStep { key, .. } in steps {
             if let Err(at) = entries.binary_search_by_key(&key, |(key, _)| key) {
                 entries.insert(at, (key, self.stabilize(key)?));
             }
@@ -129,9 +137,9 @@ impl<'a> Evaluator<'a> {
 
         // Steps work on copies, so that an error or a false condition discards the writes of the whole transaction.
         let mut changes = Changes { dots: self.changes.dots, bytes: self.changes.bytes, ..Changes::default() };
-        let mut results = Vec::with_capacity(transaction.steps.len());
+        let mut results = Vec::with_capacity(steps.len());
         let searched_before = self.searched_bytes;
-        for step in &transaction.steps {
+        for step in steps {
             if self.searched_bytes - searched_before > ROUND_SEARCH_BYTES_MAX {
                 let message = format!(
                     "the operations of the transaction would search more than {ROUND_SEARCH_BYTES_MAX} bytes of arrays and paths: \

@@ -5,15 +5,17 @@ use super::{Changes, Evaluator, MergedKey, superseded_in};
 use crate::broken::mutant;
 use crate::coordinator::reply::{ReplicaCounts, Target, render_reply};
 use crate::coordinator::{FoldScope, Intent, Lifetime, PrepareError, View, Written, receipt};
-use crate::evaluate::{Current, Evaluation, KeyView, evaluate};
-use crate::limits::TTL_MS_MAX;
+use crate::evaluate::{Current, Evaluation, KeyView, check_field_tests, evaluate};
+use crate::limits::{IDEMPOTENCY_MS, TTL_MS_MAX};
 use crate::message::operation::{Edit, Operation, OperationError, Outcome};
 use crate::message::{
-    Acks, Change, Condition, Detail, Expiry, Failure, FailureKind, Found, KeyRead, KeyResult, KeyStep, Part, Receipt, Reply,
+    Acks, Body, Change, Condition, Detail, Expiry, Failure, FailureKind, Found, KeyRead, KeyResult, KeyStep, Part, Receipt, Reply,
     RestoreMode, Restored, StepWrite, WriteExpiry,
 };
 use crate::vclock::version::Version;
-use crate::vclock::{DotSet, Entry, ExpiresAt, Kind, Outline, Path, Selection, SignedContext, Timestamp, Whole, pack, unpack};
+use crate::vclock::{
+    DotSet, Entry, ExpiresAt, Kind, Outline, Path, Selection, SignedContext, Size, Timestamp, Whole, pack, unpack,
+};
 use bytes::Bytes;
 
 /// An upper bound on the size of one dot in a response.
@@ -134,6 +136,8 @@ impl Evaluator<'_> {
                 result.number = Some(self.restore(&step.key, entry, packed, *mode, changes)? as i64);
                 return Ok((result, None));
             }
+            StepWrite::Record(bytes) => Some(Edit::put(Body::Bytes(bytes.clone()), Expiry::After(IDEMPOTENCY_MS))),
+            StepWrite::RecordReply => return Err(Failure::new(FailureKind::BadRequest, "only the last step can record the reply")),
             StepWrite::Evict => {
                 return Err(Failure::new(FailureKind::BadRequest, "an eviction cannot have conditions or other operations"));
             }
@@ -173,6 +177,11 @@ impl Evaluator<'_> {
 
         let tested = Tested::of(&step.part)?;
         self.count_search(entry, |array| matches!(&tested, Tested::Path(path) if array.is_array_above(path)));
+        // Each test of a field searches the whole document.
+        let field_tests = check_field_tests(&step.conditions)?;
+        if field_tests > 0 {
+            self.searched_bytes += field_tests * Size::measure(entry.live()).bytes;
+        }
         let current = tested.value_in(entry, self.env.time.unix_ms(), step.last_writer_wins);
         result.previous_etag = current.etag(step.last_writer_wins);
         Ok(step.conditions.iter().position(|condition| !current.satisfies(condition)).map(|index| index as u32))

@@ -4,6 +4,7 @@ use super::batch_body::{parse_deletes, parse_keys, parse_puts};
 use super::body::{BufferedBody, read_body};
 use super::conditional::{etag_text, reject_preconditions};
 use super::context::CONTEXT;
+use super::idempotency::Once;
 use super::meter::note_keys;
 use super::problem::{Kind, Problem, ProblemBody};
 use super::query::Query;
@@ -11,6 +12,7 @@ use super::read::{json_response, json_text_response, ttl_seconds};
 use super::representation::{require_plain_body, require_type};
 use super::room::Room;
 use super::routes::HandlerResult;
+use super::siblings::documents;
 use super::state::AppState;
 use super::transaction;
 use crate::auth::Action;
@@ -18,7 +20,7 @@ use crate::base::concurrent::for_each_concurrent;
 use crate::gateway::json::{ConflictJson, KeyJson, ValueJson, to_json};
 use crate::limits::{BATCH_BYTES_MAX, BATCH_IN_FLIGHT_MAX, BATCH_RESPONSE_BYTES_MAX};
 use crate::message::bucket_key::BucketKey;
-use crate::message::{ETag, Failure, Found, Manifest, Value};
+use crate::message::{ETag, Failure, Found, Manifest, Missing, Value};
 use crate::ops::buckets::ExistingBuckets;
 use crate::ops::{Lookup, Read, Write, WriteOptions, Written};
 use crate::server::Class;
@@ -46,6 +48,9 @@ pub(super) struct EntryResult {
     /// The kind of each value in `conflicts`, whose JSON alone does not tell bytes from a document of the same shape.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     conflict_kinds: Vec<Vec<&'static str>>,
+    /// With `siblings`, whole documents take the place of the four members above.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    values: Option<Vec<ValueJson>>,
     /// Seconds until the first part of the value expires, rounded up.
     #[serde(skip_serializing_if = "Option::is_none")]
     ttl: Option<u64>,
@@ -62,9 +67,22 @@ pub(super) struct EntryResult {
     problem: Option<ProblemBody>,
 }
 
+/// How results show the siblings of a value.
+#[derive(Clone, Copy)]
+pub(super) struct Presentation {
+    pub last_writer_wins: bool,
+    pub has_whole_documents: bool,
+}
+
 #[derive(Serialize)]
 struct Outcomes {
     results: Vec<EntryResult>,
+}
+
+impl Presentation {
+    pub(super) fn of(query: &Query) -> Result<Presentation, Problem> {
+        Ok(Presentation { last_writer_wins: query.flag("lww")?, has_whole_documents: query.flag("siblings")? })
+    }
 }
 
 impl EntryResult {
@@ -76,6 +94,7 @@ impl EntryResult {
             value: None,
             conflicts: Vec::new(),
             conflict_kinds: Vec::new(),
+            values: None,
             ttl: None,
             hidden: None,
             stood_in: None,
@@ -100,24 +119,42 @@ impl EntryResult {
         }
     }
 
-    pub(super) fn found(key: &[u8], found: &Found, lww: bool) -> EntryResult {
+    pub(super) fn found(key: &[u8], found: &Found, presentation: Presentation) -> EntryResult {
+        let lww = presentation.last_writer_wins;
+        let contents = match presentation.has_whole_documents.then(|| documents(found, "")) {
+            None => EntryResult::with_conflicts(key, found),
+            Some(Ok(values)) => EntryResult { values: Some(values), ..EntryResult::new(key, StatusCode::OK) },
+            Some(Err(problem)) => return EntryResult::failed(key, &problem),
+        };
+        EntryResult {
+            ttl: ttl_seconds(found),
+            hidden: lww.then_some(found.hidden),
+            stood_in: Some(found.stood_in).filter(|count| *count > 0),
+            context: Some(SignedContext::to_text(&found.context)),
+            etag: Some(etag_text(ETag::of(&found.dots, lww))),
+            ..contents
+        }
+    }
+
+    fn with_conflicts(key: &[u8], found: &Found) -> EntryResult {
         let status = if found.conflicts.is_empty() { StatusCode::OK } else { StatusCode::MULTIPLE_CHOICES };
         EntryResult {
             kind: found.value.as_ref().map(kind_of),
             value: found.value.as_ref().map(ValueJson::new),
             conflicts: ConflictJson::all(&found.conflicts),
             conflict_kinds: found.conflicts.iter().map(|conflict| conflict.values.iter().map(kind_of).collect()).collect(),
-            ttl: ttl_seconds(found),
-            hidden: lww.then_some(found.hidden),
-            stood_in: Some(found.stood_in).filter(|count| *count > 0),
-            context: Some(SignedContext::to_text(&found.context)),
-            etag: Some(etag_text(ETag::of(&found.dots, lww))),
             ..EntryResult::new(key, status)
         }
     }
+
+    fn missing(key: &[u8], missing: &Missing, presentation: Presentation) -> EntryResult {
+        let values = presentation.has_whole_documents.then(Vec::new);
+        let status = if values.is_some() { StatusCode::OK } else { StatusCode::NOT_FOUND };
+        EntryResult { values, context: Some(SignedContext::to_text(&missing.context)), ..EntryResult::new(key, status) }
+    }
 }
 
-fn kind_of(value: &Value) -> &'static str {
+pub(super) fn kind_of(value: &Value) -> &'static str {
     match value {
         Value::Json(_) => "json",
         Value::Typed(_) if Manifest::of(value).is_some() => "object",
@@ -129,8 +166,9 @@ fn kind_of(value: &Value) -> &'static str {
 
 pub(super) async fn get(Extension(state): Extension<AppState>, request: Request) -> HandlerResult {
     let (parts, body) = request.into_parts();
-    let query = Query::parse(parts.uri.query(), &["r", "strict", "lww", "deadline"])?;
+    let query = Query::parse(parts.uri.query(), &["r", "strict", "lww", "siblings", "deadline"])?;
     let read = query.read_of(Bytes::new())?;
+    let presentation = Presentation::of(&query)?;
     check_headers(&parts.headers)?;
 
     let buffered = read_body(&state, &parts.headers, body, BATCH_BYTES_MAX).await?;
@@ -140,7 +178,7 @@ pub(super) async fn get(Extension(state): Extension<AppState>, request: Request)
 
     let mut room = state.room(Class::Batches);
     loop {
-        match read_all(&state, &keys, &read, &mut room).await {
+        match read_all(&state, &keys, &read, presentation, &mut room).await {
             Ok(text) => return Ok(room.attach(json_text_response(StatusCode::OK, text)).await),
             Err(bytes) => room.wait_for(bytes).await?,
         }
@@ -149,7 +187,13 @@ pub(super) async fn get(Extension(state): Extension<AppState>, request: Request)
 
 /// Returns the body of the response, for which the room grows. If it cannot, all results are dropped, and the error is the room
 /// that the response is likely to need.
-async fn read_all(state: &AppState, keys: &[Bytes], read: &Read, room: &mut Room<'_>) -> Result<Vec<u8>, usize> {
+async fn read_all(
+    state: &AppState,
+    keys: &[Bytes],
+    read: &Read,
+    presentation: Presentation,
+    room: &mut Room<'_>,
+) -> Result<Vec<u8>, usize> {
     /// The pages of a result stay resident for a while after it has been copied into the body.
     const RESULT_COPIES: usize = 2;
 
@@ -164,7 +208,7 @@ async fn read_all(state: &AppState, keys: &[Bytes], read: &Read, room: &mut Room
     let mut bytes = 0;
     let mut has_room = true;
     for_each_concurrent(BATCH_IN_FLIGHT_MAX, reads, |index, result| {
-        results[index] = result_text(&keys[index], result, read.last_writer_wins, bytes, bytes_max);
+        results[index] = result_text(&keys[index], result, presentation, bytes, bytes_max);
         count += 1;
         bytes += results[index].len();
         has_room = room.try_fit(RESULT_COPIES * bytes);
@@ -188,27 +232,35 @@ async fn read_all(state: &AppState, keys: &[Bytes], read: &Read, room: &mut Room
 }
 
 /// One result as JSON, in a response that has `earlier_bytes` so far.
-fn result_text(key: &[u8], result: Result<Lookup, Failure>, lww: bool, earlier_bytes: usize, bytes_max: usize) -> Vec<u8> {
+fn result_text(
+    key: &[u8],
+    result: Result<Lookup, Failure>,
+    presentation: Presentation,
+    earlier_bytes: usize,
+    bytes_max: usize,
+) -> Vec<u8> {
     // The first value always fits, so that any key can be read in a batch of its own.
     let fits = |bytes: usize| earlier_bytes == 0 || earlier_bytes + bytes <= bytes_max;
     to_json(&match result {
         Ok(Lookup::Found(found)) => {
-            let text = fits(found.approximate_bytes()).then(|| to_json(&EntryResult::found(key, &found, lww)));
+            let text = fits(found.approximate_bytes()).then(|| to_json(&EntryResult::found(key, &found, presentation)));
             if let Some(text) = text.filter(|text| fits(text.len())) {
                 return text;
             }
             let detail = format!("the other values fill the response size limit of {bytes_max} bytes");
             EntryResult::failed(key, &Problem::new(Kind::TooLarge, detail).next("request this key in a separate batch"))
         }
-        Ok(Lookup::Missing(missing)) => {
-            EntryResult { context: Some(SignedContext::to_text(&missing.context)), ..EntryResult::new(key, StatusCode::NOT_FOUND) }
-        }
+        Ok(Lookup::Missing(missing)) => EntryResult::missing(key, &missing, presentation),
         Err(failure) => EntryResult::failed(key, &failure.into()),
     })
 }
 
 pub(super) async fn put(Extension(state): Extension<AppState>, request: Request) -> HandlerResult {
-    let (puts, _body) = parse_writes(&state, request, parse_puts).await?;
+    let Writes { writes, once, _body } = parse_writes(&state, request, parse_puts).await?;
+    once.run(&state, put_all(&state, writes)).await
+}
+
+async fn put_all(state: &AppState, puts: Vec<Write>) -> HandlerResult {
     let backend = state.backend();
     let window_bytes = (state.ledger().memory_bytes() / WINDOW_SHARE).min(BATCH_BYTES_MAX);
     let window = &Semaphore::new(window_bytes);
@@ -221,7 +273,11 @@ pub(super) async fn put(Extension(state): Extension<AppState>, request: Request)
 }
 
 pub(super) async fn delete(Extension(state): Extension<AppState>, request: Request) -> HandlerResult {
-    let (deletes, _body) = parse_writes(&state, request, parse_deletes).await?;
+    let Writes { writes, once, _body } = parse_writes(&state, request, parse_deletes).await?;
+    once.run(&state, delete_all(&state, writes)).await
+}
+
+async fn delete_all(state: &AppState, deletes: Vec<Write>) -> HandlerResult {
     let backend = state.backend();
     let keys = Vec::from_iter(deletes.iter().map(|delete| delete.key.clone()));
     let deadline_ms = deletes.first().map_or(0, |delete| delete.options.deadline_ms);
@@ -240,12 +296,19 @@ pub(super) async fn delete(Extension(state): Extension<AppState>, request: Reque
     Ok(json_response(StatusCode::OK, &Outcomes { results: run_concurrently(results).await }))
 }
 
-/// Returns the authorized writes of a request with the options of its query, and the emptied body, whose reservation covers them.
+/// The authorized writes of a request, with the options of its query.
+struct Writes {
+    writes: Vec<Write>,
+    once: Once,
+    /// It has been emptied, and its reservation covers the writes.
+    _body: BufferedBody,
+}
+
 async fn parse_writes(
     state: &AppState,
     request: Request,
     parse: fn(&[u8]) -> Result<Vec<Write>, Problem>,
-) -> Result<(Vec<Write>, BufferedBody), Problem> {
+) -> Result<Writes, Problem> {
     let (parts, body) = request.into_parts();
     let query = Query::parse(parts.uri.query(), &["w", "strict", "deadline"])?;
     let w = query.quorum("w")?;
@@ -253,14 +316,16 @@ async fn parse_writes(
     let deadline_ms = query.deadline_ms()?;
     check_headers(&parts.headers)?;
 
+    let mut once = Once::of(state, &parts, deadline_ms)?;
     let mut buffered = read_body(state, &parts.headers, body, BATCH_BYTES_MAX).await?;
+    once.add_body(&buffered.bytes);
     let writes = parse(&std::mem::take(&mut buffered.bytes))?;
     note_keys(writes.iter().map(|write| &write.key[..]));
     authorize_all(state, writes.iter().map(|write| Action::Write(&write.key)))?;
 
     let with_options =
         |write: Write| Write { options: WriteOptions { w, strict, deadline_ms, wants_context: true, ..write.options }, ..write };
-    Ok((writes.into_iter().map(with_options).collect(), buffered))
+    Ok(Writes { writes: writes.into_iter().map(with_options).collect(), once, _body: buffered })
 }
 
 /// Refuses the whole batch if the token does not allow one of its entries.

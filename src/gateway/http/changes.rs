@@ -1,6 +1,6 @@
 //! `/changes`: the next page of the change feed, for which a request may wait.
 
-use super::batch::{EntryResult, check_headers};
+use super::batch::{EntryResult, Presentation, check_headers};
 use super::batch_body::{Entries, bad_body, parse_bytes, parse_key, parse_object};
 use super::body::read_body;
 use super::connection::client_left;
@@ -58,8 +58,11 @@ struct RequestJson<'a> {
 
 impl EventJson {
     pub(crate) fn new(key: &[u8], found: Option<&Found>, lww: bool) -> EventJson {
+        let presentation = Presentation { last_writer_wins: lww, has_whole_documents: false };
         match found {
-            Some(found) => EventJson { entry: EntryResult::found(key, found, lww), expiry_ms: found.expires_at().unix_ms() },
+            Some(found) => {
+                EventJson { entry: EntryResult::found(key, found, presentation), expiry_ms: found.expires_at().unix_ms() }
+            }
             None => EventJson { entry: EntryResult::new(key, StatusCode::NOT_FOUND), expiry_ms: None },
         }
     }

@@ -137,6 +137,13 @@ pub(super) fn precondition_failed(current: Option<ETag>) -> Problem {
     }
 }
 
+/// The 412 response to a write whose condition is false. `current` is the tag of its target.
+pub(super) fn condition_failed(condition: Option<&Condition>, current: Option<ETag>) -> Problem {
+    let Some(text) = condition.and_then(Condition::field_test) else { return precondition_failed(current) };
+    let problem = Problem::new(Kind::PreconditionFailed, format!("there is no document, or it does not meet `{text}`"));
+    current.into_iter().fold(problem, |problem, etag| problem.with(ETAG, etag_header(etag)))
+}
+
 /// Rejects the preconditions of a request for several keys, which has no ETag.
 pub(super) fn reject_preconditions(headers: &HeaderMap) -> Result<(), Problem> {
     // If-Modified-Since applies only to GET and HEAD (section 13.1.3).

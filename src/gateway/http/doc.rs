@@ -1,28 +1,29 @@
 //! `/doc/KEY/PATH`: documents and their paths.
 
-use super::batch_body::{Entries, bad_body, parse_bytes, parse_object};
-use super::body::read_body;
+use super::batch_body::parse_object;
+use super::body::{BufferedBody, read_body};
 use super::key_path::{KeyPath, parse_document_url};
 use super::meter::note_keys;
 use super::problem::{Kind, Problem};
-use super::query::Query;
+use super::query::{IF, Query};
 use super::read::{ReadTarget, read};
 use super::representation::{require_patch_type, require_plain_body, require_type};
 use super::routes::HandlerResult;
 use super::state::AppState;
+use super::transaction;
+use super::update::{Update, UpdateFields, not_one_update};
 use super::write::{WriteRequest, write};
 use crate::auth::Action;
-use crate::limits::{BATCH_ENTRIES_MAX, DOCUMENT_BYTES_MAX};
+use crate::limits::DOCUMENT_BYTES_MAX;
 use crate::message::Body;
-use crate::ops::Change;
 use crate::ops::element::is_element;
 use crate::ops::patch::{Patch, PatchError};
+use crate::ops::{Append, Change, Written};
 use crate::vclock::strip_bom;
+use axum::body::Body as HttpBody;
 use axum::extract::{Extension, Request};
 use axum::http::StatusCode;
 use axum::http::request::Parts;
-use bytes::Bytes;
-use serde::Deserialize;
 
 pub(super) async fn get(Extension(state): Extension<AppState>, request: Request) -> HandlerResult {
     let place = parse_document_url(request.uri().path())?;
@@ -33,66 +34,94 @@ pub(super) async fn get(Extension(state): Extension<AppState>, request: Request)
 
 pub(super) async fn put(Extension(state): Extension<AppState>, request: Request) -> HandlerResult {
     let (parts, body) = request.into_parts();
-    let (target, head) = parse_write(&state, &parts, &["ttl"])?;
+    let (target, mut head) = parse_write(&state, &parts, &["ttl", "return"])?;
     require_type(&parts.headers, &["application/json"])?;
-    require_plain_body(&parts.headers)?;
+    let buffered = read_json(&state, &parts, body, &mut head).await?;
 
-    let buffered = read_body(&state, &parts.headers, body, DOCUMENT_BYTES_MAX).await?;
     let json = buffered.bytes.clone();
     let change =
         if target.path.is_root() { Change::Put(Body::Json(json)) } else { Change::Set { path: target.path.to_text(), json } };
-    write(&state, &target, &head, change, StatusCode::CREATED).await
+    head.once.run(&state, write(&state, &target, &head, change, StatusCode::CREATED)).await
 }
 
 pub(super) async fn patch(Extension(state): Extension<AppState>, request: Request) -> HandlerResult {
     let (parts, body) = request.into_parts();
-    let (target, head) = parse_write(&state, &parts, &["ttl", "expire"])?;
+    let (target, mut head) = parse_write(&state, &parts, &["ttl", "expire", "return"])?;
     require_patch_type(&parts.headers)?;
-    require_plain_body(&parts.headers)?;
+    let buffered = read_json(&state, &parts, body, &mut head).await?;
 
-    let buffered = read_body(&state, &parts.headers, body, DOCUMENT_BYTES_MAX).await?;
     let json = buffered.bytes.clone();
     let patch =
         Patch { key: target.key.clone(), path: target.path, json, options: head.options.clone(), key_expiry: head.key_expiry };
-    let verdict = patch.send(state.backend()).await.map_err(|error| match error {
+    let write = async {
+        let verdict = patch.send(state.backend()).await.map_err(|error| patch_problem(&head, error))?;
+        head.respond(&state, &target.key, verdict, StatusCode::NO_CONTENT).await
+    };
+    head.once.run(&state, write).await
+}
+
+fn patch_problem(head: &WriteRequest, error: PatchError) -> Problem {
+    match error {
         PatchError::Failed(failure) => head.problem(failure),
         PatchError::Invalid(_) => Problem::new(Kind::BadBody, error.to_string()),
         PatchError::ArrayHasSiblings(_) => Problem::new(Kind::TooManySiblings, error.to_string())
             .next("GET the array, and PUT it whole with the Henge-Context of that response"),
-        PatchError::Contended => Problem::new(Kind::TooManySiblings, error.to_string()).next("send the request again"),
+        PatchError::Contended => {
+            Problem::new(Kind::TooManySiblings, error.to_string()).next("send the request again, with a new Idempotency-Key if any")
+        }
         PatchError::NotRenewed(error) => head.renewal_problem(error),
-    })?;
-    head.respond(&state, &target.key, verdict, StatusCode::NO_CONTENT).await
+    }
 }
 
-/// Increments a counter, or changes a set.
+/// Increments a counter, changes a set, or appends to an array.
 pub(super) async fn post(Extension(state): Extension<AppState>, request: Request) -> HandlerResult {
     let (parts, body) = request.into_parts();
-    let (target, head) = parse_write(&state, &parts, &["ttl"])?;
+    let (target, mut head) = parse_write(&state, &parts, &["ttl", "return"])?;
     require_type(&parts.headers, &["application/json"])?;
     require_plain_body(&parts.headers)?;
-
     let buffered = read_body(&state, &parts.headers, body, DOCUMENT_BYTES_MAX).await?;
-    let change = parse_object::<Update<'_>>(strip_bom(&buffered.bytes))?.into_change(target.path.to_text())?;
-    let is_increment = matches!(change, Change::Increment { .. });
-    write(&state, &target, &head, change, StatusCode::NO_CONTENT).await.map_err(|problem| {
-        problem.next_if_unknown(if is_increment {
-            "do not repeat the increment, which could count twice"
-        } else {
-            "repeat the request"
-        })
-    })
+
+    let update = parse_object::<UpdateFields<'_>>(strip_bom(&buffered.bytes))?.parse()?.ok_or_else(not_one_update)?;
+    let is_cumulative = !matches!(update, Update::Members { .. });
+    if matches!(update, Update::Append(_)) || (is_cumulative && head.once.has_key()) {
+        head.require_transaction()?;
+    }
+    head.add_body(&buffered.bytes);
+
+    let advice = match (head.once.has_key(), is_cumulative) {
+        (true, _) => transaction::REPEAT,
+        (false, true) => "do not repeat the request, which could count twice; with an Idempotency-Key, you could",
+        (false, false) => "repeat the request",
+    };
+    head.once.run(&state, send_update(&state, &target, &head, update)).await.map_err(|problem| problem.next_if_unknown(advice))
+}
+
+async fn send_update(state: &AppState, target: &KeyPath, head: &WriteRequest, update: Update) -> HandlerResult {
+    let path = target.path.to_text();
+    let change = match update {
+        Update::Increment(amount) => Change::Increment { path, amount },
+        Update::Members { add, remove } => Change::Elements { path, add, remove },
+        Update::Append(elements) => {
+            let append = Append { key: target.key.clone(), path, elements, options: head.options.clone() };
+            let verdict = Box::pin(append.send(state.backend())).await.and_then(Written::into_verdict);
+            let verdict = verdict.map_err(|failure| head.problem(failure))?;
+            return head.respond(state, &target.key, verdict, StatusCode::NO_CONTENT).await;
+        }
+    };
+    write(state, target, head, change, StatusCode::NO_CONTENT).await
 }
 
 pub(super) async fn delete(Extension(state): Extension<AppState>, request: Request) -> HandlerResult {
-    let (target, head) = parse_write(&state, &request.into_parts().0, &[])?;
+    let (target, mut head) = parse_write(&state, &request.into_parts().0, &[])?;
+    head.add_body(b"");
 
     // Libraries and proxies repeat a DELETE whose response was lost, as RFC 9110 allows.
-    if !head.names_version() && is_element(state.backend(), &target.key, &target.path, head.options.deadline_ms).await? {
+    if !head.is_repeatable() && is_element(state.backend(), &target.key, &target.path, head.options.deadline_ms).await? {
         let detail = "if this delete were repeated, it would remove the next element of the array too; nothing was done";
         return Err(Problem::new(Kind::PreconditionRequired, detail));
     }
-    write(&state, &target, &head, Change::Delete { path: target.path.to_text() }, StatusCode::NO_CONTENT).await
+    let change = Change::Delete { path: target.path.to_text() };
+    head.once.run(&state, write(&state, &target, &head, change, StatusCode::NO_CONTENT)).await
 }
 
 /// Parses and authorizes the head of a write, which takes these parameters besides the usual ones.
@@ -100,34 +129,17 @@ fn parse_write(state: &AppState, parts: &Parts, parameters: &[&str]) -> Result<(
     let target = parse_document_url(parts.uri.path())?;
     note_keys([&target.key[..]]);
     state.authorize(Action::Write(&target.key))?;
-    let query = Query::parse(parts.uri.query(), &[&["w"], parameters, &["strict", "receipt", "deadline", "path"]].concat())?;
-    Ok((target.with_query(&query)?, WriteRequest::parse(&query, &parts.headers)?))
+
+    let known = [&["w", IF], parameters, &["strict", "receipt", "deadline", "path"]].concat();
+    let query = Query::parse(parts.uri.query(), &known)?;
+    let target = target.with_query(&query)?;
+    let head = WriteRequest::parse(state, &target, &query, parts)?;
+    Ok((target, head))
 }
 
-/// The body of a POST.
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct Update<'a> {
-    increment: Option<i64>,
-    #[serde(borrow)]
-    add: Option<Entries<'a>>,
-    #[serde(borrow)]
-    remove: Option<Entries<'a>>,
-}
-
-impl Update<'_> {
-    fn into_change(self, path: String) -> Result<Change, Problem> {
-        let members = |list: Option<Entries<'_>>| match list.filter(|list| !list.is_empty()) {
-            Some(list) => list.parse(BATCH_ENTRIES_MAX, |member| parse_bytes(member, "member").map(Bytes::from)),
-            None => Ok(Vec::new()),
-        };
-
-        let has_members = self.add.is_some() || self.remove.is_some();
-        match (self.increment, has_members) {
-            (Some(amount), false) => Ok(Change::Increment { path, amount }),
-            (None, true) => Ok(Change::Elements { path, add: members(self.add)?, remove: members(self.remove)? }),
-            _ => Err(bad_body("the body must have either increment, or add and remove")
-                .next(r#"send {"increment": 1}, or {"add": ["a"], "remove": ["b"]}"#)),
-        }
-    }
+async fn read_json(state: &AppState, parts: &Parts, body: HttpBody, head: &mut WriteRequest) -> Result<BufferedBody, Problem> {
+    require_plain_body(&parts.headers)?;
+    let buffered = read_body(state, &parts.headers, body, DOCUMENT_BYTES_MAX).await?;
+    head.add_body(&buffered.bytes);
+    Ok(buffered)
 }

@@ -1,8 +1,9 @@
 //! `/keys`: pages of the keys that have a prefix, optionally with their values, their count, and the delete of a page.
 
-use super::batch::EntryResult;
+use super::batch::{EntryResult, Presentation};
 use super::conditional::reject_preconditions;
 use super::context::CONTEXT;
+use super::idempotency::Once;
 use super::problem::{Kind, Problem};
 use super::query::{Query, WHERE};
 use super::read::{json_response, json_text_response};
@@ -26,9 +27,9 @@ use std::time::Duration;
 
 /// Default page size of a listing, in keys.
 const LIMIT_DEFAULT: u64 = 100;
-const LIST_PARAMETERS: [&str; 15] = [
+const LIST_PARAMETERS: [&str; 16] = [
     "prefix", "after", "before", "reverse", "limit", "values", "fields", WHERE, "order", "count", "counted", "r", "strict", "lww",
-    "deadline",
+    "siblings", "deadline",
 ];
 /// The usual size of an entry in a page, apart from its key and value (bytes).
 const ENTRY_BYTES: usize = 256;
@@ -150,6 +151,7 @@ fn working_bytes(range: &Range) -> usize {
 
 async fn list_page(state: &AppState, query: &Query, range: Range) -> HandlerResult {
     reject_parameters(query, &["counted"], "only a count takes")?;
+    let presentation = Presentation::of(query)?;
     let wants_values = range.projection != Projection::Nothing;
     if !wants_values && range.filter.is_empty() {
         let page = range.scan.page(state.backend()).await?;
@@ -167,10 +169,7 @@ async fn list_page(state: &AppState, query: &Query, range: Range) -> HandlerResu
 
     let _memory = state.ledger().take(Class::Pages, working_bytes(&range)).await?;
     let page = range.page(state.backend()).await?;
-    let entries = page
-        .matches
-        .iter()
-        .filter_map(|entry| Some(EntryResult::found(&entry.key, entry.found.as_ref()?, range.read.last_writer_wins)));
+    let entries = page.matches.iter().filter_map(|entry| Some(EntryResult::found(&entry.key, entry.found.as_ref()?, presentation)));
     let listed = Listed {
         keys: page.matches.iter().map(|entry| KeyJson::new(&entry.key)).collect(),
         entries: wants_values.then(|| entries.collect()),
@@ -184,7 +183,7 @@ async fn list_page(state: &AppState, query: &Query, range: Range) -> HandlerResu
 }
 
 async fn count(state: &AppState, query: &Query, range: Range) -> HandlerResult {
-    reject_parameters(query, &["limit", "values", "fields", "order"], "a count takes no")?;
+    reject_parameters(query, &["limit", "values", "fields", "siblings", "order"], "a count takes no")?;
     let earlier = query.number("counted", 0, COUNTED_MAX, "a number of keys")?.unwrap_or(0);
 
     let _memory = state.ledger().take(Class::Pages, working_bytes(&range)).await?;
@@ -207,9 +206,10 @@ fn reject_parameters(query: &Query, names: &[&str], reason: &str) -> Result<(), 
 }
 
 pub(super) async fn delete(Extension(state): Extension<AppState>, request: Request) -> HandlerResult {
-    let query = Query::parse(request.uri().query(), &["prefix", "all", "after", "limit", "deadline"])?;
-    reject_context(request.headers())?;
-    reject_preconditions(request.headers())?;
+    let (parts, _) = request.into_parts();
+    let query = Query::parse(parts.uri.query(), &["prefix", "all", "after", "limit", "deadline"])?;
+    reject_context(&parts.headers)?;
+    reject_preconditions(&parts.headers)?;
     let prefix = key_parameter(&query, "prefix")?;
     if prefix.is_empty() != query.flag("all")? {
         let problem = Problem::new(Kind::BadQuery, "a delete needs exactly one of prefix and all; nothing was done");
@@ -221,12 +221,15 @@ pub(super) async fn delete(Extension(state): Extension<AppState>, request: Reque
     delete.scan.after = key_parameter(&query, "after")?;
     delete.scan.page_keys = limit(&query, SCAN_PAGE_KEYS_MAX as u64)?;
     delete.scan.deadline_ms = query.deadline_ms()?;
+    Once::of(&state, &parts, delete.scan.deadline_ms)?.run(&state, delete_page(&state, &query, delete)).await
+}
 
+async fn delete_page(state: &AppState, query: &Query, delete: PrefixDelete) -> HandlerResult {
     let _memory = state.ledger().take(Class::Pages, scan_working_bytes(delete.scan.page_keys as usize)).await?;
     let page =
         delete.page(state.backend()).await.map_err(|failure| transaction::problem(failure).next_if_unknown("repeat the request"));
     let DeletedPage { deleted, skipped, next } = page?;
-    Ok(json_response(StatusCode::OK, &Deleted { deleted, skipped, rest: Rest::of(next, &query) }))
+    Ok(json_response(StatusCode::OK, &Deleted { deleted, skipped, rest: Rest::of(next, query) }))
 }
 
 fn reject_context(headers: &HeaderMap) -> Result<(), Problem> {

@@ -12,10 +12,11 @@ use super::state::AppState;
 use super::upload::store;
 use super::write::{WriteRequest, write};
 use crate::auth::Action;
-use crate::ops::{Change, Renewal, WriteOptions};
+use crate::ops::{Change, Renewal};
 use crate::vclock::Path;
 use axum::extract::{Extension, Request};
 use axum::http::StatusCode;
+use axum::http::request::Parts;
 
 const PREFIX: &str = "/kv/";
 
@@ -30,13 +31,9 @@ pub(super) async fn get(Extension(state): Extension<AppState>, request: Request)
 
 pub(super) async fn put(Extension(state): Extension<AppState>, request: Request) -> HandlerResult {
     let (parts, body) = request.into_parts();
-    let key = key_after_prefix(PREFIX, parts.uri.path())?;
-    note_keys([&key[..]]);
-    state.authorize(Action::Write(&key))?;
-    let head =
-        WriteRequest::parse(&Query::parse(parts.uri.query(), &["w", "ttl", "strict", "receipt", "deadline"])?, &parts.headers)?;
+    let (target, head) = parse_write(&state, &parts, &["w", "ttl", "strict", "receipt", "deadline"])?;
     require_plain_body(&parts.headers)?;
-    store(&state, &KeyPath { key, path: Path::ROOT }, &head, &parts.headers, body).await
+    store(&state, &target, head, &parts.headers, body).await
 }
 
 /// Changes only the key's expiry.
@@ -44,29 +41,34 @@ pub(super) async fn patch(Extension(state): Extension<AppState>, request: Reques
     const USAGE: &str = "PATCH /kv/KEY?expire=SECONDS without a body, or PATCH /doc/KEY to change a document";
 
     let (parts, mut body) = request.into_parts();
-    let key = key_after_prefix(PREFIX, parts.uri.path())?;
-    note_keys([&key[..]]);
-    state.authorize(Action::Write(&key))?;
-    let head =
-        WriteRequest::parse(&Query::parse(parts.uri.query(), &["w", "expire", "strict", "receipt", "deadline"])?, &parts.headers)?;
+    let (KeyPath { key, .. }, mut head) = parse_write(&state, &parts, &["w", "expire", "strict", "receipt", "deadline"])?;
     let expiry = head.key_expiry.ok_or_else(|| Problem::new(Kind::BadQuery, "the parameter expire is missing").next(USAGE))?;
 
     match read_start(&state, &parts.headers, &mut body, 0).await? {
         (start, _) if !start.bytes.is_empty() => return Err(Problem::new(Kind::BadBody, "the request has a body").next(USAGE)),
         (_, Some(limit)) => return Err(limit),
-        (_, None) => {}
+        (_, None) => head.add_body(b""),
     }
 
-    let WriteOptions { guard, deadline_ms, .. } = head.options.clone();
-    let renewal = Renewal { key: key.clone(), expiry, change: None, guard, deadline_ms };
-    let verdict = renewal.send(state.backend()).await.map_err(|error| head.renewal_problem(error))?;
-    head.respond(&state, &key, verdict, StatusCode::NO_CONTENT).await
+    let renewal = Renewal { key: key.clone(), expiry, change: None, options: head.options.clone() };
+    let write = async {
+        let verdict = renewal.send(state.backend()).await.map_err(|error| head.renewal_problem(error))?;
+        head.respond(&state, &key, verdict, StatusCode::NO_CONTENT).await
+    };
+    head.once.run(&state, write).await
 }
 
 pub(super) async fn delete(Extension(state): Extension<AppState>, request: Request) -> HandlerResult {
-    let key = key_after_prefix(PREFIX, request.uri().path())?;
-    note_keys([&key[..]]);
-    let head =
-        WriteRequest::parse(&Query::parse(request.uri().query(), &["w", "strict", "receipt", "deadline"])?, request.headers())?;
-    write(&state, &KeyPath { key, path: Path::ROOT }, &head, Change::DELETE_KEY, StatusCode::NO_CONTENT).await
+    let (target, mut head) = parse_write(&state, &request.into_parts().0, &["w", "strict", "receipt", "deadline"])?;
+    head.add_body(b"");
+    head.once.run(&state, write(&state, &target, &head, Change::DELETE_KEY, StatusCode::NO_CONTENT)).await
+}
+
+/// Parses and authorizes the head of a write that takes these parameters.
+fn parse_write(state: &AppState, parts: &Parts, parameters: &[&str]) -> Result<(KeyPath, WriteRequest), Problem> {
+    let target = KeyPath { key: key_after_prefix(PREFIX, parts.uri.path())?, path: Path::ROOT };
+    note_keys([&target.key[..]]);
+    state.authorize(Action::Write(&target.key))?;
+    let head = WriteRequest::parse(state, &target, &Query::parse(parts.uri.query(), parameters)?, parts)?;
+    Ok((target, head))
 }

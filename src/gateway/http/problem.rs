@@ -32,6 +32,7 @@ pub(super) enum Kind {
     PreconditionFailed,
     PreconditionRequired,
     NoPreconditions,
+    IdempotencyKeyReused,
     TooLarge,
     UnsupportedType,
     UnsupportedTransferCoding,
@@ -190,6 +191,12 @@ impl Kind {
                 title: "The precondition is not supported",
                 next: "send If-Match or If-None-Match with a PUT, PATCH or DELETE of one key",
             },
+            IdempotencyKeyReused => Metadata {
+                status: StatusCode::UNPROCESSABLE_ENTITY,
+                name: "idempotency-key-reused",
+                title: "The idempotency key belongs to another request",
+                next: "use a new key for each write, and repeat a write exactly as it was first sent",
+            },
             TooLarge => Metadata {
                 status: StatusCode::PAYLOAD_TOO_LARGE,
                 name: "too-large",
@@ -248,7 +255,8 @@ impl Kind {
                 status: StatusCode::GATEWAY_TIMEOUT,
                 name: "outcome-unknown",
                 title: "The write may or may not take effect",
-                next: "GET the key to check, or retry; a retry is a new write and may become a sibling of the first",
+                next: "repeat the request if it has an Idempotency-Key; without one, a repetition is a new write, so GET the key \
+                       to check",
             },
             Storage => Metadata {
                 status: StatusCode::INSUFFICIENT_STORAGE,
@@ -309,7 +317,7 @@ impl Problem {
     pub(super) fn in_operation(mut self, index: usize) -> Problem {
         self.detail = format!("the condition of the operation at index {index} is false: {}; nothing was written", self.detail);
         self.operation = Some(index);
-        self.next("read the keys again, and repeat the transaction with their ETags")
+        self.next("read the keys again, and decide on their current values and ETags")
     }
 
     pub(super) fn with(mut self, name: HeaderName, value: HeaderValue) -> Problem {

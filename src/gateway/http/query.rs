@@ -4,15 +4,18 @@ use super::key_path::check_escapes;
 use super::problem::{Kind, Problem};
 use crate::base::query_string;
 use crate::limits::{REPLICAS_MAX, REQUEST_DEADLINE_MS_MAX, TTL_MS_MAX};
-use crate::message::{Expiry, Quorum};
+use crate::message::{Condition, Expiry, Quorum};
 use crate::ops::{Consistency, Filter, Projection, Read};
 use crate::vclock::Path;
 use bytes::Bytes;
 use percent_encoding::{NON_ALPHANUMERIC, percent_encode};
-use std::fmt::Display;
 
-/// The only parameter that may be given more than once.
+/// The conditions of a query, and those of a write. Only these parameters may be given more than once.
 pub(super) const WHERE: &str = "where";
+pub(super) const IF: &str = "if";
+
+pub(super) const CONDITION_USAGE: &str =
+    r#"write a path, an operator and a JSON value, as in total>=100, status="open", tags has "bug" or closed missing"#;
 
 /// A parsed query string without unknown or duplicate parameters.
 #[derive(Debug)]
@@ -34,7 +37,7 @@ impl Query {
                 };
                 return Err(bad_query(format!("unknown query parameter {name:?}")).next(next));
             }
-            if name != WHERE && pairs.iter().any(|(other, _)| *other == name) {
+            if name != WHERE && name != IF && pairs.iter().any(|(other, _)| *other == name) {
                 return Err(bad_query(format!("{name} is given twice")).next("give it once"));
             }
 
@@ -65,24 +68,32 @@ impl Query {
 
     /// The conditions of the `where` parameters, and the `order`.
     pub(super) fn filter(&self) -> Result<Filter, Problem> {
-        const USAGE: &str =
-            r#"write a path, an operator and a JSON value, as in total>=100, status="open", tags has "bug" or closed missing"#;
-        let mut filter = Filter::default();
-        for (number, (_, value)) in (1..).zip(self.pairs.iter().filter(|(name, _)| name == WHERE)) {
-            let refuse = |reason: &dyn Display| bad_query(format!("condition {number} is invalid: {reason}")).next(USAGE);
-            let text = str::from_utf8(value.as_deref().unwrap_or_default()).map_err(|error| refuse(&error))?;
-            filter.parse(text).map_err(|error| refuse(&error))?;
-        }
-
+        let mut filter = Filter::of(self.texts(WHERE)?).map_err(bad_condition)?;
         if let Some(text) = self.text("order") {
             filter.order_by(Path::parse(&text).map_err(|_| self.invalid_value("order", &text, "a dotted path"))?);
         }
         Ok(filter)
     }
 
+    /// The conditions of the `if` parameters.
+    pub(super) fn field_tests(&self) -> Result<Vec<Condition>, Problem> {
+        let texts = self.texts(IF)?;
+        Filter::of(texts.iter().copied()).map_err(bad_condition)?;
+        Ok(texts.into_iter().map(|text| Condition::Meets(text.to_string())).collect())
+    }
+
+    /// The values of a parameter with conditions.
+    fn texts(&self, name: &str) -> Result<Vec<&str>, Problem> {
+        let values = self.pairs.iter().filter(|(given, _)| given == name).map(|(_, value)| value.as_deref().unwrap_or_default());
+        let text = |(number, value)| {
+            str::from_utf8(value).map_err(|error| bad_condition(format!("condition {number} is invalid: {error}")))
+        };
+        (1..).zip(values).map(text).collect()
+    }
+
     /// The part of each value that `fields` and `values` ask for.
     pub(super) fn projection(&self) -> Result<Projection, Problem> {
-        let wants_values = self.flag("values")?;
+        let wants_values = self.flag("values")? || self.flag("siblings")?;
         let Some(text) = self.text("fields") else { return Ok(if wants_values { Projection::Whole } else { Projection::Nothing }) };
         Projection::of(text.split(',').map(str::trim))
             .map_err(|reason| bad_query(format!("fields is invalid: {reason}")).next("give dotted paths, separated by commas"))
@@ -195,6 +206,10 @@ fn digits(text: &str) -> Option<u64> {
 fn decode(text: &str) -> Result<Vec<u8>, Problem> {
     check_escapes(text).map_err(|error| bad_query(error.to_string()))?;
     Ok(query_string::decode(text))
+}
+
+fn bad_condition(reason: String) -> Problem {
+    bad_query(reason).next(CONDITION_USAGE)
 }
 
 fn bad_query(detail: impl Into<String>) -> Problem {

@@ -29,7 +29,7 @@ use serde::Serialize;
 use std::ops::Range;
 
 /// Number of siblings hidden by last-writer-wins.
-const HIDDEN: HeaderName = HeaderName::from_static("henge-hidden");
+pub(super) const HIDDEN: HeaderName = HeaderName::from_static("henge-hidden");
 /// Number of fallback nodes among the responders. If present, newer versions may exist.
 pub(super) const FALLBACK_COUNT: HeaderName = HeaderName::from_static("henge-stood-in");
 /// Seconds until the first part of the value expires.

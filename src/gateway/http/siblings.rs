@@ -45,7 +45,7 @@ pub(super) fn respond(read: &Read, lookup: &Lookup) -> HandlerResult {
     Ok(response)
 }
 
-fn documents(found: &Found, path: &str) -> Result<Vec<ValueJson>, Problem> {
+pub(super) fn documents(found: &Found, path: &str) -> Result<Vec<ValueJson>, Problem> {
     let parts = || found.value.iter().chain(found.conflicts.iter().flat_map(|conflict| &conflict.values));
     if let Some(bytes) = parts().find(|value| matches!(value, Value::Bytes(_) | Value::Typed(_))) {
         return Err(not_a_document(bytes));

@@ -22,22 +22,27 @@ use std::io;
 pub(super) async fn store(
     state: &AppState,
     target: &KeyPath,
-    request: &WriteRequest,
+    mut request: WriteRequest,
     headers: &HeaderMap,
     body: Body,
 ) -> HandlerResult {
-    let put =
-        PutRequest { state, target, request, headers, length: declared_length(headers)?, checksum: request_checksum(headers)? };
+    let length = declared_length(headers)?;
+    let checksum = request_checksum(headers)?;
 
     let small_bytes_max = value_from_body(headers, Bytes::new())?.data_bytes_max();
-    let may_be_large = put.length.is_none_or(|length| length > small_bytes_max as u64);
+    let may_be_large = length.is_none_or(|length| length > small_bytes_max as u64);
     if may_be_large && object_meets_quorum(state.backend(), request.options.w).await? {
+        let put = PutRequest { state, target, request: &request, headers, length, checksum };
         // Boxed, so that the future of a small write stays small.
-        return Box::pin(put.stream(body, small_bytes_max)).await;
+        return Box::pin(request.once.run_upload(state, body, |body| put.stream(body, small_bytes_max))).await;
     }
 
     match read_body(state, headers, body, small_bytes_max).await {
-        Ok(buffered) => put.write_small(buffered.bytes.clone(), buffered.checksum).await,
+        Ok(buffered) => {
+            request.add_body(&buffered.bytes);
+            let put = PutRequest { state, target, request: &request, headers, length, checksum };
+            request.once.run(state, put.write_small(buffered.bytes.clone(), buffered.checksum)).await
+        }
         Err(problem) if problem.status() == StatusCode::PAYLOAD_TOO_LARGE => {
             let detail =
                 format!("a value above {small_bytes_max} bytes waits only for a majority of its owners; nothing was written");

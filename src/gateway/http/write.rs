@@ -1,21 +1,23 @@
 //! Write handling shared by `/kv` and `/doc`.
 
-use super::conditional::{etag_header, precondition_failed, write_conditions};
+use super::conditional::{condition_failed, etag_header, write_conditions};
 use super::context::{request_context, set_context_header};
 use super::diagnostics::fetch_ring;
+use super::idempotency::Once;
 use super::key_path::KeyPath;
 use super::problem::{Kind, Problem};
 use super::query::Query;
-use super::read::{FALLBACK_COUNT, json_response};
+use super::read::{FALLBACK_COUNT, HIDDEN, json_response};
 use super::routes::HandlerResult;
 use super::state::AppState;
 use super::transaction;
-use crate::gateway::json::{Names, receipt_json};
-use crate::message::{Condition, Expiry, Failure, FailureKind};
+use crate::gateway::json::{Names, ValueJson, receipt_json};
+use crate::message::{Condition, Expiry, Failure, Found, Quorum};
 use crate::ops::{Change, Guard, RenewalError, Scope, Verdict, Write, WriteOptions, Written};
 use axum::http::header::ETAG;
-use axum::http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
-use axum::response::IntoResponse;
+use axum::http::request::Parts;
+use axum::http::{HeaderName, HeaderValue, StatusCode};
+use axum::response::{IntoResponse, Response};
 
 /// A number that increases with each conditional write to a key.
 const FENCING_TOKEN: HeaderName = HeaderName::from_static("henge-fencing-token");
@@ -31,31 +33,64 @@ pub(super) struct WriteRequest {
     pub(super) key_expiry: Option<Expiry>,
     /// True if the response should contain the write receipt.
     wants_receipt: bool,
+    /// True if it is a transaction, whatever its change.
+    is_transacted: bool,
+    pub(super) once: Once,
 }
 
 impl WriteRequest {
-    pub(super) fn parse(query: &Query, headers: &HeaderMap) -> Result<WriteRequest, Problem> {
+    pub(super) fn parse(state: &AppState, target: &KeyPath, query: &Query, parts: &Parts) -> Result<WriteRequest, Problem> {
+        let conditions = write_conditions(&parts.headers)?.into_iter().chain(query.field_tests()?);
         let options = WriteOptions {
-            guard: Guard::of(write_conditions(headers)?),
-            context: request_context(headers)?,
+            guard: Guard { scope: Scope::Path(target.path.to_text()), ..Guard::of(conditions) },
+            context: request_context(&parts.headers)?,
             w: query.quorum("w")?,
             expiry: query.expiry()?,
             strict: query.flag("strict")?,
             deadline_ms: query.deadline_ms()?,
             wants_context: true,
+            returned: query.flag("return")?.then(|| target.path.to_text()),
+            reply_record: None,
         };
-        let request = WriteRequest { options, key_expiry: query.key_expiry()?, wants_receipt: query.flag("receipt")? };
 
-        if request.is_conditional() || request.key_expiry.is_some() {
-            transaction::check_options("w", request.options.w, &request.options.context)?;
+        let wants_receipt = query.flag("receipt")?;
+        if wants_receipt && options.returned.is_some() {
+            return Err(Problem::new(Kind::BadQuery, "receipt and return exclude each other").next("omit one of them"));
+        }
+
+        let once = Once::of(state, parts, options.deadline_ms)?;
+        let mut request = WriteRequest { options, key_expiry: query.key_expiry()?, wants_receipt, is_transacted: false, once };
+        if request.options.needs_transaction() || request.key_expiry.is_some() {
+            request.require_transaction()?;
         }
         Ok(request)
     }
 
-    /// True if it has an ETag or a context, so that a repetition cannot change a later version.
-    pub(super) fn names_version(&self) -> bool {
+    /// Refuses the options that a transaction cannot honour.
+    pub(super) fn require_transaction(&mut self) -> Result<(), Problem> {
+        transaction::check_options("w", self.options.w, &self.options.context)?;
+        self.is_transacted = true;
+        Ok(())
+    }
+
+    /// Completes the request. One with an idempotency key becomes a transaction that records its reply, if its options allow that.
+    pub(super) fn add_body(&mut self, body: &[u8]) {
+        self.once.add_body(body);
+        if self.once.has_key() && (self.is_transacted || self.has_no_plain_options()) {
+            self.is_transacted = true;
+            self.options.reply_record = self.once.record_in_transaction();
+        }
+    }
+
+    /// Whoever asks for one ack wants the write to succeed without a majority.
+    fn has_no_plain_options(&self) -> bool {
+        self.options.w == Quorum::Default && self.options.context.is_empty()
+    }
+
+    /// True if a repetition cannot change a later version: it has an ETag or a context, or runs only once.
+    pub(super) fn is_repeatable(&self) -> bool {
         let has_etag = self.options.guard.conditions.iter().any(|condition| matches!(condition, Condition::Matches(_)));
-        has_etag || !self.options.context.is_empty()
+        has_etag || !self.options.context.is_empty() || self.options.reply_record.is_some()
     }
 
     fn is_conditional(&self) -> bool {
@@ -63,12 +98,11 @@ impl WriteRequest {
     }
 
     pub(super) fn problem(&self, failure: Failure) -> Problem {
-        if self.is_conditional() { transaction::problem(failure) } else { failure.into() }
+        if self.is_transacted { transaction::problem(failure) } else { failure.into() }
     }
 
     pub(super) fn renewal_problem(&self, error: RenewalError) -> Problem {
         match error {
-            RenewalError::Failed(failure) if failure.kind == FailureKind::Unavailable => transaction::problem(failure),
             RenewalError::Failed(failure) => self.problem(failure),
             RenewalError::Missing => {
                 Problem::new(Kind::NotFound, error.to_string()).next("expire never creates a key: PUT the whole value, with ttl")
@@ -78,21 +112,26 @@ impl WriteRequest {
         }
     }
 
-    /// Responds with `status` and, if requested, the receipt. A false condition is a 412.
+    /// Responds with `status` and, if requested, the receipt or the new value. A false condition is a 412.
     pub(super) async fn respond(&self, state: &AppState, key: &[u8], verdict: Verdict, status: StatusCode) -> HandlerResult {
-        let (receipt, previous_etag, etag, fencing_token) = match verdict {
-            Verdict::Applied { receipt, previous_etag, etag, fencing_token } => (receipt, previous_etag, etag, fencing_token),
-            Verdict::ConditionFailed { current, .. } => return Err(precondition_failed(current)),
+        let (receipt, previous_etag, etag, fencing_token, value) = match verdict {
+            Verdict::Applied { receipt, previous_etag, etag, fencing_token, value } => {
+                (receipt, previous_etag, etag, fencing_token, value)
+            }
+            Verdict::ConditionFailed { index, current } => {
+                return Err(condition_failed(self.options.guard.conditions.get(index), current));
+            }
         };
 
         // A small plain PUT cannot tell whether it created the value (RFC 9110, section 9.3.4), and size must not affect the status.
         let status = if self.is_conditional() && previous_etag.is_some() { StatusCode::NO_CONTENT } else { status };
-        let mut response = match &receipt {
-            Some(receipt) if self.wants_receipt => {
+        let with_body = if status == StatusCode::NO_CONTENT { StatusCode::OK } else { status };
+        let mut response = match (&receipt, value) {
+            (_, Some(found)) => value_response(with_body, &found),
+            (Some(receipt), None) if self.wants_receipt => {
                 // Member names are best-effort; fall back to ids.
                 let names = fetch_ring(state).await.map(|table| Names::from_ring(&table)).unwrap_or_default();
-                let status = if status == StatusCode::NO_CONTENT { StatusCode::OK } else { status };
-                json_response(status, &receipt_json(key, receipt, &names))
+                json_response(with_body, &receipt_json(key, receipt, &names))
             }
             _ => status.into_response(),
         };
@@ -124,9 +163,16 @@ pub(super) async fn write(
     change: Change,
     status: StatusCode,
 ) -> HandlerResult {
-    let mut options = request.options.clone();
-    options.guard.scope = Scope::Path(target.path.to_text());
-    let written = Write { key: target.key.clone(), change, options }.send(state.backend()).await;
+    let written = Write { key: target.key.clone(), change, options: request.options.clone() }.send(state.backend()).await;
     let verdict = written.and_then(Written::into_verdict).map_err(|failure| request.problem(failure))?;
     request.respond(state, &target.key, verdict, status).await
+}
+
+/// The value that a write returns.
+fn value_response(status: StatusCode, found: &Found) -> Response {
+    let mut response = json_response(status, &found.value.as_ref().map(ValueJson::new));
+    if found.hidden > 0 {
+        response.headers_mut().insert(HIDDEN, found.hidden.into());
+    }
+    response
 }

@@ -3,10 +3,10 @@
 use super::{Entries, Match, Range};
 use crate::base::concurrent::for_each_concurrent;
 use crate::broken::{mutant, unless_mutant};
+use crate::filter::Diagnosis;
 use crate::limits::{BATCH_IN_FLIGHT_MAX, SCAN_EXAMINED_BYTES_MAX, SCAN_EXAMINED_KEYS_MAX};
 use crate::message::query::{Candidate, Position};
 use crate::message::{Failure, Found, Quorum};
-use crate::ops::filter::Diagnosis;
 use crate::ops::{Backend, Consistency, Projection, Read, Runtime};
 use bytes::Bytes;
 use std::time::Duration;

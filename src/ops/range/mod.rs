@@ -8,8 +8,8 @@ mod rounds;
 #[cfg(test)]
 mod tests;
 
-use super::filter::Diagnosis;
 use super::{Backend, Filter, Projection, Read, Runtime, Scan};
+use crate::filter::Diagnosis;
 use crate::limits::{BATCH_RESPONSE_BYTES_MAX, REQUEST_DEADLINE_MS, SCAN_PAGE_KEYS_MAX};
 use crate::message::query::{IndexState, Position};
 use crate::message::{Failure, FailureKind, Found};

@@ -119,7 +119,7 @@ impl Cluster {
         if self.topology().is_some_and(|topology| topology.config().has_copies()) {
             return Ok(());
         }
-        Err(Failure::new(FailureKind::BadRequest, "the cluster's protocol is too old for this; run `henge cluster upgrade`"))
+        Err(Failure::needs_upgrade())
     }
 
     pub fn config(&self) -> &PeerConfig {

@@ -19,9 +19,9 @@ pub(super) fn validate(
     in_flight: &InFlight,
     transaction: &TransactionRequest,
 ) -> Result<PartitionId, Failure> {
-    let count = transaction.steps.len();
+    let count = transaction.own_steps().len();
     let bytes = transaction.bytes();
-    let Some((first, others)) = transaction.steps.split_first() else {
+    let Some((first, others)) = transaction.own_steps().split_first() else {
         return Err(Failure::new(FailureKind::BadRequest, "a transaction needs at least one operation"));
     };
     if count > TRANSACTION_OPERATIONS_MAX || bytes > TRANSACTION_BYTES_MAX {
@@ -57,6 +57,9 @@ pub(super) fn validate(
     }
 
     cluster.check_upgraded()?;
+    if !cluster.topology().is_some_and(|topology| topology.config().has_amendments()) && transaction.needs_amendments() {
+        return Err(Failure::needs_upgrade());
+    }
     if in_flight.is_overloaded() {
         let message = format!("{} has too many transactions in flight: try again shortly", cluster.config().name);
         return Err(Failure::new(FailureKind::Overloaded, message));

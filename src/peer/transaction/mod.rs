@@ -230,7 +230,7 @@ impl Transactions {
             }
             ConsensusMessage::Forwarded { id, outcome } => {
                 let Some(call) = requests.take_transaction(id) else { return };
-                if !outcome.answers(call.transaction.steps.len()) {
+                if !outcome.answers(call.transaction.own_steps().len()) {
                     let may_take_effect = !call.transaction.is_read_only();
                     self.in_flight.give_up(cx, call, may_take_effect, "an owner of the key sent a malformed response");
                 } else {

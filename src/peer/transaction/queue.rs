@@ -73,10 +73,11 @@ impl CallQueue {
     /// Selects the calls of the next round, starting with any that the last one left.
     pub fn begin_read(&mut self) -> &[PendingCall] {
         self.reading.reserve_exact(self.waiting.len().min(TRANSACTION_OPERATIONS_MAX));
-        let mut steps: usize = self.reading.iter().map(|call| call.transaction.steps.len()).sum();
-        while let Some(call) = self.waiting.pop_front_if(|call| steps + call.transaction.steps.len() <= TRANSACTION_OPERATIONS_MAX)
+        let mut steps: usize = self.reading.iter().map(|call| call.transaction.own_steps().len()).sum();
+        while let Some(call) =
+            self.waiting.pop_front_if(|call| steps + call.transaction.own_steps().len() <= TRANSACTION_OPERATIONS_MAX)
         {
-            steps += call.transaction.steps.len();
+            steps += call.transaction.own_steps().len();
             self.reading.push(call);
         }
         &self.reading

@@ -1,6 +1,7 @@
 //! Internal keys: the chunks and control records of large objects. They are ordinary entries, hidden from scans and counts.
 
 use super::Store;
+use crate::message::idempotency::is_idempotency_record;
 use crate::message::key_group::{KeyGroup, ObjectChanges};
 use crate::message::{INTERNAL_PREFIX, ObjectId, is_internal_key};
 use crate::ring::PartitionId;
@@ -13,11 +14,11 @@ impl Store {
         self.index.partition(partition).internal_keys()
     }
 
-    /// Up to `limit` internal keys after `after`, in order, each with the size of its record rounded up by at most an eighth. The
-    /// partition must be loaded.
+    /// Up to `limit` internal keys after `after`, in order, each with the size of its record rounded up by at most an eighth. It
+    /// omits idempotency records. The partition must be loaded.
     pub fn list_internal(&self, partition: PartitionId, after: &[u8], limit: usize) -> Vec<(Bytes, u64)> {
-        let scan =
-            self.index.partition(partition).trie().scan(INTERNAL_PREFIX, Some(after)).take_while(|(key, _)| is_internal_key(key));
+        let scan = self.index.partition(partition).trie().scan(INTERNAL_PREFIX, Some(after));
+        let scan = scan.take_while(|(key, _)| is_internal_key(key) && !is_idempotency_record(key));
         scan.take(limit).map(|(key, slot)| (key.into(), location_of(slot).bytes_max() as u64)).collect()
     }
 

@@ -13,7 +13,8 @@ use crate::scenarios::{
     shared_rounds, sites, transactions, upgrades,
 };
 use crate::scenarios::{
-    appends, changes, field_ttls, functions, inquiries, journal_damage, lost_locks, peeks, queries, ranges, slow, tracking, values,
+    amendments, appends, changes, field_ttls, functions, inquiries, journal_damage, lost_locks, peeks, queries, ranges, slow,
+    tracking, values,
 };
 use henge::unstable::broken::Rule;
 
@@ -802,6 +803,26 @@ pub const DIRECTED: &[Directed] = &[
         name: "a JSON addition meets a number above it",
         run: ranges::json_addition_meets_a_number_above_it,
         detects: &[Rule::SumReplacesParent],
+    },
+    Directed {
+        name: "a guarded append meets siblings",
+        run: amendments::guarded_append_meets_siblings,
+        detects: &[Rule::GuardTakesAnySibling, Rule::AppendDropsSiblings],
+    },
+    Directed {
+        name: "a refused request is repeated",
+        run: amendments::refused_request_is_repeated,
+        detects: &[Rule::IdleReplyUnrecorded],
+    },
+    Directed {
+        name: "an idempotency key is reused",
+        run: amendments::idempotency_key_is_reused,
+        detects: &[Rule::ClaimIgnoresRequest],
+    },
+    Directed {
+        name: "appends are repeated under faults",
+        run: amendments::appends_are_repeated_under_faults,
+        detects: &[Rule::RecordedReplyIgnored],
     },
     Directed {
         name: "a prefix delete meets a bucket",

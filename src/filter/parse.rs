@@ -40,6 +40,15 @@ enum Operator {
 }
 
 impl Filter {
+    /// The filter of these conditions. The error names the first invalid one by its number, from 1.
+    pub(crate) fn of<'a>(conditions: impl IntoIterator<Item = &'a str>) -> Result<Filter, String> {
+        let mut filter = Filter::default();
+        for (number, text) in (1..).zip(conditions) {
+            filter.parse(text).map_err(|error| format!("condition {number} is invalid: {error}"))?;
+        }
+        Ok(filter)
+    }
+
     /// Adds a condition such as `status="open"`, `tags has "bug"` or `closed missing`.
     pub fn parse(&mut self, text: &str) -> Result<(), FilterError> {
         let (_, path_end) = split_path(text);

@@ -2,7 +2,6 @@
 
 use super::*;
 use crate::message::query::FieldTest;
-use crate::ops::testing::found;
 use crate::vclock::terms::{FieldTerms, Rank};
 use crate::vclock::version::{Life, Version};
 use crate::vclock::{Actor, Dot, DotSet, Entry, ExpiresAt, Kind, Timestamp, Whole, render};

@@ -1,7 +1,7 @@
 //! Finds the field at a path, in a value and in its siblings.
 
 use crate::broken::unless_mutant;
-use crate::message::{Found, Members, Value};
+use crate::message::{Conflict, Found, Members, Value};
 use crate::vclock::terms::Scalar;
 use crate::vclock::{Path, json_text};
 
@@ -19,9 +19,14 @@ pub(super) enum Field<'a> {
 impl<'a> Field<'a> {
     /// The field in each sibling that decides it. Without a conflict, there is one.
     pub fn siblings(found: &'a Found, path: &Path) -> Vec<Field<'a>> {
+        Field::siblings_in(found.value.as_ref(), &found.conflicts, path)
+    }
+
+    /// Like [`Field::siblings`], for the undisputed part of a key and its conflicts.
+    pub fn siblings_in(value: Option<&'a Value>, conflicts: &'a [Conflict], path: &Path) -> Vec<Field<'a>> {
         let mut fields = Vec::new();
         let mut has_conflict_inside = false;
-        for conflict in unless_mutant!(FilterIgnoresSiblings, &found.conflicts[..], &[]) {
+        for conflict in unless_mutant!(FilterIgnoresSiblings, conflicts, &[]) {
             match Path::parse(&conflict.path) {
                 Ok(at) if at.contains(path) => fields.extend(conflict.values.iter().map(|value| Field::in_value(value, &at, path))),
                 Ok(at) => has_conflict_inside |= path.contains(&at),
@@ -30,7 +35,7 @@ impl<'a> Field<'a> {
         }
 
         // This value omits the paths that have siblings.
-        match found.value.as_ref().map_or(Field::Missing, |value| Field::in_value(value, &Path::ROOT, path)) {
+        match value.map_or(Field::Missing, |value| Field::in_value(value, &Path::ROOT, path)) {
             Field::Missing if has_conflict_inside => fields.push(Field::Json("{}")),
             Field::Missing if !fields.is_empty() => {}
             field => fields.push(field),

@@ -2,11 +2,16 @@ mod terms;
 
 use super::*;
 use crate::message::{Conflict, Members};
-use crate::ops::testing::found;
 use crate::vclock::terms::Number;
 use bytes::Bytes;
 use rand::rngs::ChaCha8Rng;
 use rand::{RngExt, SeedableRng};
+
+fn found(json: &'static str, stood_in: u8) -> Found {
+    let value = Some(Value::Json(json.into()));
+    let dots = Default::default();
+    Found { value, conflicts: Vec::new(), context: Bytes::new(), dots, hidden: 0, agreed: 2, answered: 2, stood_in, expiry_ms: 0 }
+}
 
 fn json(text: &'static str) -> Value {
     Value::Json(text.into())

@@ -11,6 +11,8 @@ mod tests;
 pub(crate) use diagnosis::Diagnosis;
 pub use projection::Projection;
 
+#[cfg(feature = "server")]
+use crate::broken::mutant;
 use crate::limits::{FILTER_CONDITIONS_MAX, FILTER_OPERANDS_MAX};
 use crate::message::folders::Direction;
 use crate::message::{Conflict, Found, Value};
@@ -68,6 +70,7 @@ enum Test {
 
 /// Why a condition was refused.
 #[derive(Debug, PartialEq, thiserror::Error)]
+#[allow(missing_docs, reason = "the messages describe the variants")]
 pub enum FilterError {
     #[error("a filter has at most {FILTER_CONDITIONS_MAX} conditions")]
     TooManyConditions,
@@ -141,6 +144,16 @@ impl Filter {
         };
         let mut wholes = found.conflicts.iter().filter_map(|conflict| self.matching_wholes(conflict));
         self.all_conditions().all(holds) && wholes.all(|(_, values)| !values.is_empty())
+    }
+
+    /// The test of a write, which would supersede the siblings that a query merely shows. So each of them must meet each condition.
+    #[cfg(feature = "server")]
+    pub(crate) fn holds_in_all_siblings(&self, value: Option<&Value>, conflicts: &[Conflict]) -> bool {
+        self.conditions.iter().all(|condition| {
+            let mut fields = Field::siblings_in(value, conflicts, &condition.path).into_iter();
+            mutant!(GuardTakesAnySibling, return fields.any(|field| condition.accepts(field)));
+            fields.all(|field| condition.accepts(field))
+        })
     }
 
     fn is_within_bounds(&self, path: &Path, field: Field<'_>) -> bool {

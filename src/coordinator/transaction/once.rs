@@ -1,0 +1,50 @@
+//! Runs a transaction only once, although its client may repeat it at any peer.
+//!
+//! A [receipt](crate::consensus::receipts) covers the retries of one peer, and every round writes it again. A client retries for
+//! much longer, so the same bytes also go to a [reply record](crate::message::idempotency), which is an ordinary key with an expiry.
+
+use super::Evaluator;
+use crate::broken::{mutant, unless_mutant};
+use crate::consensus::receipts::{decode_reply, encode_reply, has_written};
+use crate::evaluate::Current;
+use crate::limits::{ROUND_BYTES_MAX, VALUE_BYTES_MAX};
+use crate::message::{Detail, Failure, KeyStep, StepWrite, TransactionOutcome, TransactionRequest, TransactionResult};
+use crate::vclock::Path;
+use bytes::Bytes;
+
+/// The part of a round that is set aside for a record (bytes). An abridged reply takes less than half of it.
+const RESERVED_BYTES: usize = 64 << 10;
+
+impl Evaluator<'_> {
+    pub(super) fn run_once(&mut self, transaction: &TransactionRequest, record: &Bytes) -> TransactionResult {
+        let entry = self.stabilize(record)?;
+        let recorded = Current::at(&entry, &Path::ROOT, self.env.time.unix_ms(), true).bytes();
+        if let Some(encoded) = unless_mutant!(RecordedReplyIgnored, recorded, None) {
+            return decode_reply(&encoded, false);
+        }
+
+        self.changes.reserve(RESERVED_BYTES)?;
+        let reply = self.run_steps(transaction, transaction.own_steps());
+        self.changes.bytes -= RESERVED_BYTES;
+
+        // Even a false condition is recorded, or a delayed copy of the request could find it true after the client has gone on.
+        mutant!(
+            IdleReplyUnrecorded,
+            if !has_written(&reply) {
+                return reply;
+            }
+        );
+        let bytes_max = VALUE_BYTES_MAX.min(ROUND_BYTES_MAX - self.changes.bytes - RESERVED_BYTES / 2);
+        let encoded = encode_reply(&reply, bytes_max).or_else(|| encode_reply(&reply.clone().map(without_values), bytes_max));
+        let step = KeyStep::writing(record.clone()).then(StepWrite::Record(encoded.unwrap_or_default()));
+        let recording = TransactionRequest::new([step]).with_detail(Detail::Values);
+        self.run_steps(&recording, &recording.steps).map_err(|_| Failure::reply_lost(has_written(&reply)))?;
+        reply
+    }
+}
+
+/// The caller of a transaction with a false condition needs only the tags.
+fn without_values(mut outcome: TransactionOutcome) -> TransactionOutcome {
+    outcome.results.iter_mut().for_each(|result| result.previous = None);
+    outcome
+}
