@@ -265,7 +265,12 @@ impl Operation {
 
     /// True if its edit holds a total, which is right only for the value that it was computed from.
     pub(crate) fn is_cumulative(&self) -> bool {
-        matches!(self, Operation::Add(_) | Operation::AddToField(..) | Operation::Append(_))
+        matches!(self, Operation::Add(_) | Operation::Append(_)) || self.increments_field()
+    }
+
+    /// True for HINCRBY and HINCRBYFLOAT. Unlike HSET, they keep a field's own expiry.
+    pub(crate) fn increments_field(&self) -> bool {
+        matches!(self, Operation::AddToField(..) | Operation::AddFloatToField(_))
     }
 
     /// True if its command replies with the key's previous value.

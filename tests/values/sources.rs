@@ -102,7 +102,7 @@ impl Batch<'_> {
             Source::Rust => self.write_from_rust().await,
             Source::Http => {
                 let (headers, body) = match value.kind() {
-                    "large" => (vec![], "x".repeat(text.parse().expect("a length"))),
+                    "large" => (vec![], "z".repeat(text.parse().expect("a length"))),
                     "bytes" => (vec![], text),
                     "json" | "" => (vec![("Content-Type", "application/json")], text),
                     content_type => (vec![("Content-Type", content_type)], text),

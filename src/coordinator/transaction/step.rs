@@ -7,7 +7,7 @@ use crate::coordinator::reply::{ReplicaCounts, Target, render_reply};
 use crate::coordinator::{FoldScope, Intent, Lifetime, PrepareError, View, Written, receipt};
 use crate::evaluate::{Current, Evaluation, KeyView, check_field_tests, evaluate};
 use crate::limits::{IDEMPOTENCY_MS, TTL_MS_MAX};
-use crate::message::operation::{Edit, Operation, OperationError, Outcome};
+use crate::message::operation::{Edit, OperationError, Outcome};
 use crate::message::{
     Acks, Body, Change, Condition, Detail, Expiry, Failure, FailureKind, Found, KeyRead, KeyResult, KeyStep, Part, Receipt, Reply,
     RestoreMode, Restored, StepWrite, WriteExpiry,
@@ -150,8 +150,7 @@ impl Evaluator<'_> {
         // Native and HTTP clients, which get the full detail, can still read the losers.
         let last_writer_wins = lww && self.detail != Detail::Full && signed.is_none();
         let write = Write::of(edit, kept, wall_ms)?;
-        let is_field_increment =
-            matches!(step.write, Some(StepWrite::Operation(Operation::AddToField(..) | Operation::AddFloatToField(_))));
+        let is_field_increment = matches!(&step.write, Some(StepWrite::Operation(operation)) if operation.increments_field());
         let keeps_fields = self.detail == Detail::Full || is_field_increment;
         let mut write = Write { signed, last_writer_wins, needs_type_check: !lww, keeps_fields, ..write };
         if self.detail == Detail::Full && step.conditions.iter().any(|condition| matches!(condition, Condition::Matches(_))) {

@@ -88,7 +88,8 @@ fn a_proposer_with_a_part_of_a_key_agrees_with_a_block_that_has_all_of_it() {
             let expected = block.evaluate(&KEY, &operation).unwrap().map(|Evaluation { edit, outcome }| {
                 if let Some(edit) = edit {
                     let write = if operation.is_cumulative() { StepWrite::from(operation.clone()) } else { edit.into() };
-                    commit(&mut block, if rng.random() { through_client_form(write) } else { write });
+                    let has_client_form = !matches!(operation, Operation::AddFloatToField(_));
+                    commit(&mut block, if rng.random() && has_client_form { through_client_form(write) } else { write });
                 }
                 outcome.counted()
             });

@@ -287,7 +287,7 @@ impl StagingArea {
     /// values, so the field is still missing at the commit.
     fn adds_field_after_removal(&self, key: &Bytes, operation: &Operation) -> bool {
         let is_missing = |path: &Path| matches!(self.copy.borrow().read(key, path, None), Some(Reply::Missing(_)));
-        matches!(operation, Operation::AddToField(..))
+        operation.increments_field()
             && changes_of(&self.writes.borrow(), key).any(removes_members)
             && operation.paths().iter().all(is_missing)
     }
@@ -397,7 +397,7 @@ fn only_adds_members(write: &StepWrite) -> bool {
     match write {
         StepWrite::Edit(Edit { change: Change::Members(_), expiry: Expiry::Keep }) => true,
         StepWrite::Edit(Edit { change: Change::Elements { remove, .. }, expiry: Expiry::Keep }) => remove.is_empty(),
-        StepWrite::Operation(operation) => matches!(operation, Operation::AddToField(..)),
+        StepWrite::Operation(operation) => operation.increments_field(),
         _ => false,
     }
 }
