@@ -170,6 +170,8 @@ impl Client<'_> {
                 0x01 | 0x12 => 8,
                 // A document
                 0x03 => length_at(rest)?,
+                // An object id
+                0x07 => 12,
                 // A 32-bit integer
                 0x10 => 4,
                 _ => return None,

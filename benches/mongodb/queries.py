@@ -1,4 +1,4 @@
-"""Measures queries by field on three henge peers and a MongoDB replica set of three, which take turns on this machine.
+"""Measures documents and queries on three henge peers and a MongoDB replica set of three, which take turns on this machine.
 
 Both hold the same helpdesk tickets of 1 kB, and acknowledge a write once it is on two disks. MongoDB's indexes are declared, and
 henge builds its own at the first query. One generator drives both, and checks each response. Its clients are spread over henge's
@@ -9,6 +9,11 @@ The rows are:
   newest   a tenant's newest 20 open tickets, under a prefix with a hash tag
   count    the number of an assignee's tickets, which is 1,000
   page     ten tickets in the order of their keys, without a condition
+  hundred  a hundred tickets likewise
+  get      one ticket
+  create   a new ticket, if its key is absent
+  update   a patch with a condition on a field, which returns the ticket
+  keyed    the same with an Idempotency-Key
   puts     henge's puts of new documents under two indexes, beside its puts under none
 """
 
@@ -22,7 +27,7 @@ import time
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, closing
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from functools import partial
 from http import HTTPStatus
 from http.client import HTTPConnection
@@ -48,25 +53,27 @@ from tickets import (
     COLLECTION,
     CUSTOMER_TICKETS,
     DEADLINE_MS,
+    LONG_PAGE_TICKETS,
     NEWEST_TICKETS,
     PAGE_TICKETS,
+    PLACEHOLDER,
+    TWO_DISKS,
     Helpdesk,
     Query,
+    compact_json,
 )
 
 MEMBERS = 3
 INSERT_BATCH = 1_000
 INSERTS_IN_FLIGHT = 3
-TWO_DISKS = {"w": "majority", "j": True}
 LINEARIZABLE = {"readConcern": {"level": "linearizable"}, "maxTimeMS": DEADLINE_MS}
 INSTALL_MONGODB = "micromamba create -y -p target/mongodb -c conda-forge mongodb"
 # The least ratios of henge's rate to MongoDB's by the number of clients, to that of its linearizable reads, and of puts.
 TARGETS = {48: 1.0, 1: 0.4}
 LINEARIZABLE_TARGET = 3.0
 PUTS_TARGET = 0.8
-# The number of different documents that puts write. load.rs gives each put a new key, in the place of the number signs.
-PUT_DOCUMENTS = 10_000
-PUT_KEY = "reply:############"
+NEWEST_INDEX = {"tenant": 1, "status": 1, "created": -1}
+PUT_KEY = f"reply:{PLACEHOLDER}"
 
 
 @dataclass
@@ -77,16 +84,21 @@ class Workload:
     expected: str
     # The fields of the index that MongoDB is given.
     index: dict[str, int]
-    has_targets: bool = False
+    # The least ratio to MongoDB's rate, by the number of clients.
+    targets: dict[int, float] = field(default_factory=dict)
+    has_linearizable_side: bool = False
 
 
 WORKLOADS = {
-    "matches": Workload("Ten matches by a field", Helpdesk.matches, f"tickets={CUSTOMER_TICKETS}", {"customer": 1}, True),
-    "newest": Workload(
-        "A tenant's newest 20 open", Helpdesk.newest, f"tickets={NEWEST_TICKETS}", {"tenant": 1, "status": 1, "created": -1}, True
-    ),
+    "matches": Workload("Ten matches by a field", Helpdesk.matches, f"tickets={CUSTOMER_TICKETS}", {"customer": 1}, TARGETS, True),
+    "newest": Workload("A tenant's newest 20 open", Helpdesk.newest, f"tickets={NEWEST_TICKETS}", NEWEST_INDEX, TARGETS, True),
     "count": Workload("A count of 1,000 by a field", Helpdesk.counts, f"count={ASSIGNEE_TICKETS}", {"assignee": 1}),
     "page": Workload("A plain page of ten", Helpdesk.pages, f"tickets={PAGE_TICKETS}", {}),
+    "hundred": Workload("A plain page of 100", Helpdesk.long_pages, f"tickets={LONG_PAGE_TICKETS}", {}, {48: 1, 1: 0.5}),
+    "get": Workload("Get", Helpdesk.gets, "tickets=1", {}, {48: 3, 1: 0.5}),
+    "create": Workload("Create if absent", Helpdesk.creations, "created", {}, {48: 4, 1: 2}),
+    "update": Workload("Test, patch and return", Helpdesk.updates, "tickets=1", {}),
+    "keyed": Workload("The same with a key", Helpdesk.keyed_updates, "tickets=1", {}),
 }
 ROWS = [*WORKLOADS, "puts"]
 # The workloads whose indexes cover all keys that begin with ALL_TENANTS.
@@ -128,13 +140,10 @@ def get(address: str, url: str) -> dict[str, Any]:
     return body
 
 
-def http_request(method: str, url: str, body: str = "") -> bytes:
-    content = f"Content-Type: application/json\r\nContent-Length: {len(body.encode())}\r\n" if body else ""
-    return f"{method} {url} HTTP/1.1\r\nHost: localhost\r\n{content}\r\n{body}".encode()
-
-
-def compact_json(document: dict[str, Any]) -> str:
-    return json.dumps(document, separators=(",", ":"))
+def http_request(method: str, url: str, body: str = "", header: str = "") -> bytes:
+    content = ["Content-Type: application/json", f"Content-Length: {len(body.encode())}"] if body else []
+    head = [f"{method} {url} HTTP/1.1", "Host: localhost", *content, *filter(None, [header])]
+    return "\r\n".join([*head, "", body]).encode()
 
 
 def timed(operation: Callable[[], object]) -> float:
@@ -261,21 +270,22 @@ class Comparison:
     def measure_queries(self, workload: Workload) -> None:
         queries = list(workload.queries(self.helpdesk))
         random.Random(0).shuffle(queries)
-        sides = [self.side("henge", "http", (http_request("GET", query.url) for query in queries), workload.expected)]
-        if self.mongodb:
+        requests = (http_request(query.method, query.url, query.body, query.header) for query in queries)
+        sides = [self.side("henge", "http", requests, workload.expected)]
+        if self.mongodb and queries[0].url.startswith("/keys"):
             self.require_same_answer(queries[0])
+        if self.mongodb:
             sides.append(self.side("MongoDB", "op_msg", (message(query.command) for query in queries), workload.expected))
-        if self.mongodb and workload.has_targets:
+        if self.mongodb and workload.has_linearizable_side:
             requests = (message(query.command | LINEARIZABLE) for query in queries)
             sides.append(self.side("MongoDB, linearizable", "op_msg", requests, workload.expected))
 
         for clients in self.options.clients:
-            targets = [TARGETS.get(clients), LINEARIZABLE_TARGET] if workload.has_targets else [None]
-            self.compare(workload.title, clients, sides, targets)
+            self.compare(workload.title, clients, sides, [workload.targets.get(clients), LINEARIZABLE_TARGET])
 
     def puts(self, name: str, tag: str) -> Side:
         requests = []
-        for number in random.Random(0).sample(range(self.helpdesk.size), min(PUT_DOCUMENTS, self.helpdesk.size)):
+        for number in self.helpdesk.sample():
             url = "/doc/" + quote(f"{{{tag}{number % self.helpdesk.tenants}}}") + PUT_KEY
             requests.append(http_request("PUT", url, compact_json(self.helpdesk.ticket(number))))
         return self.side(name, "http", requests, "created")

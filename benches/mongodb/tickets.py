@@ -1,8 +1,9 @@
-"""The tickets of a helpdesk, and the queries on them, each in the form of henge and of MongoDB."""
+"""The tickets of a helpdesk, and the requests for them, each in the form of henge and of MongoDB."""
 
+import json
 import random
 from collections.abc import Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Any
 from urllib.parse import quote
 
@@ -16,6 +17,12 @@ CUSTOMER_TICKETS = 10
 ASSIGNEE_TICKETS = 1_000
 NEWEST_TICKETS = 20
 PAGE_TICKETS = 10
+LONG_PAGE_TICKETS = 100
+# The number of tickets that the requests for one ticket choose from.
+SAMPLED_TICKETS = 10_000
+# load.rs puts the number of each request in the place of this.
+PLACEHOLDER = "############"
+TWO_DISKS = {"w": "majority", "j": True}
 # A prime above any number of tickets, so that multiplying by it permutes their numbers.
 SCATTER = 2_654_435_761
 # With the other fields, this makes about 1,000 bytes of JSON.
@@ -32,6 +39,14 @@ DEADLINE_MS = 60_000
 class Query:
     url: str
     command: dict[str, Any]
+    method: str = "GET"
+    body: str = ""
+    # One more line of the HTTP head.
+    header: str = ""
+
+
+def compact_json(document: dict[str, Any]) -> str:
+    return json.dumps(document, separators=(",", ":"))
 
 
 def keys_url(prefix: str, *parameters: str) -> str:
@@ -91,8 +106,36 @@ class Helpdesk:
             url = keys_url(ALL_TENANTS, f'where=assignee="a{number}"', "count")
             yield Query(url, {"count": COLLECTION, "query": {"assignee": f"a{number}"}})
 
-    def pages(self) -> Iterator[Query]:
+    def pages(self, limit: int = PAGE_TICKETS) -> Iterator[Query]:
         keys = sorted(map(self.key, range(self.size)))
-        for key in keys[:-PAGE_TICKETS:PAGE_TICKETS]:
-            url = keys_url(ALL_TENANTS, f"after={key}", f"limit={PAGE_TICKETS}", "values")
-            yield Query(url, {"find": COLLECTION, "filter": {"_id": {"$gt": key}}, "sort": {"_id": 1}, "limit": PAGE_TICKETS})
+        for key in keys[:-limit:PAGE_TICKETS]:
+            url = keys_url(ALL_TENANTS, f"after={key}", f"limit={limit}", "values")
+            yield Query(url, {"find": COLLECTION, "filter": {"_id": {"$gt": key}}, "sort": {"_id": 1}, "limit": limit})
+
+    def long_pages(self) -> Iterator[Query]:
+        return self.pages(LONG_PAGE_TICKETS)
+
+    def sample(self) -> list[int]:
+        return random.Random(0).sample(range(self.size), min(SAMPLED_TICKETS, self.size))
+
+    def gets(self) -> Iterator[Query]:
+        for key in map(self.key, self.sample()):
+            yield Query(f"/doc/{quote(key)}", {"find": COLLECTION, "filter": {"_id": key}, "limit": 1, "singleBatch": True})
+
+    def creations(self) -> Iterator[Query]:
+        for number in self.sample():
+            ticket = self.ticket(number)
+            command = {"insert": "created", "documents": [{**ticket, "_id": PLACEHOLDER}], "writeConcern": TWO_DISKS}
+            yield Query(f"/doc/created:{PLACEHOLDER}", command, "PUT", compact_json(ticket), "If-None-Match: *")
+
+    def updates(self) -> Iterator[Query]:
+        """Each changes a ticket if it meets a condition, and returns it."""
+        for key in map(self.key, self.sample()):
+            update = {"query": {"_id": key, "priority": {"$gte": 0}}, "update": {"$set": {"seen": PLACEHOLDER}}, "new": True}
+            command = {"findAndModify": COLLECTION, **update, "writeConcern": TWO_DISKS}
+            yield Query(f"/doc/{quote(key)}?if=priority%3E%3D0&return", command, "PATCH", compact_json({"seen": PLACEHOLDER}))
+
+    def keyed_updates(self) -> Iterator[Query]:
+        """MongoDB's side stays as it is, without the session that a retryable write would need."""
+        for query in self.updates():
+            yield replace(query, body=compact_json({"seen": "now"}), header=f"Idempotency-Key: {PLACEHOLDER}")
