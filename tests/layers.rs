@@ -146,6 +146,7 @@ const CORE: &[&str] = &[
     "activity",
     "membership",
     "message",
+    "filter",
     "serial",
     "evaluate",
     "consensus",

@@ -92,7 +92,7 @@ async fn a_transaction_writes_all_keys_or_none(db: &Db) -> TestResult {
 
 async fn invalid_requests_write_nothing(db: &Db) -> TestResult {
     assert_fails(db.transact([]).await, FailureKind::BadRequest);
-    assert_fails(db.increment("new", 1).if_absent().await, FailureKind::BadRequest);
+    assert_fails(db.append("new", "list", &1).quorum(Quorum::All).await, FailureKind::BadRequest);
     assert_fails(db.put("new", "v").quorum(Quorum::All).if_absent().await, FailureKind::BadRequest);
     assert_fails(db.put("new", vec![0; VALUE_BYTES_MAX + 1]).if_absent().await, FailureKind::TooLarge);
     db.put("new", vec![0; VALUE_BYTES_MAX]).if_absent().await?;

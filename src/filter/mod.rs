@@ -1,5 +1,7 @@
 //! Conditions on the fields of a document, such as `total>=100`, and the order of the documents by one field.
 
+#![forbid(clippy::disallowed_methods, clippy::disallowed_types)]
+
 mod diagnosis;
 mod field;
 mod parse;

@@ -50,7 +50,7 @@ async fn check_documents(http: &Endpoint) {
         ("POST /doc/t/notes?w=all", r#"{"append":[1]}"#, 400, "majority"),
         ("PATCH /doc/t?if=status%3Dopen", "{}", 400, "condition 1 is invalid"),
         ("PATCH /doc/t?return&receipt", "{}", 400, "exclude each other"),
-        ("DELETE /doc/t?if=views>2", "", 412, "views>2"),
+        ("DELETE /doc/t?if=views%3E2", "", 412, "views>2"),
     ] {
         assert_contains(&http.call(line, body, status).await, &[detail]);
     }

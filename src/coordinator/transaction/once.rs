@@ -4,22 +4,32 @@
 //! much longer, so the same bytes also go to a [reply record](crate::message::idempotency), which is an ordinary key with an expiry.
 
 use super::Evaluator;
-use crate::broken::{mutant, unless_mutant};
+use crate::broken::mutant;
 use crate::consensus::receipts::{decode_reply, encode_reply, has_written};
 use crate::evaluate::Current;
 use crate::limits::{ROUND_BYTES_MAX, VALUE_BYTES_MAX};
 use crate::message::{Detail, Failure, KeyStep, StepWrite, TransactionOutcome, TransactionRequest, TransactionResult};
-use crate::vclock::Path;
+use crate::vclock::{Entry, Path};
 use bytes::Bytes;
 
 /// The part of a round that is set aside for a record (bytes). An abridged reply takes less than half of it.
 const RESERVED_BYTES: usize = 64 << 10;
 
 impl Evaluator<'_> {
+    /// True if [`Evaluator::run`] would only return a recorded reply. Unlike a receipt, that is whole up to the size of a value.
+    pub fn has_recorded(&self, transaction: &TransactionRequest) -> bool {
+        let record = transaction.reply_record().and_then(|key| self.keys.get(key));
+        record.is_some_and(|record| self.recorded_in(&record.entry).is_some())
+    }
+
+    fn recorded_in(&self, record: &Entry) -> Option<Bytes> {
+        mutant!(RecordedReplyIgnored, return None);
+        Current::at(record, &Path::ROOT, self.env.time.unix_ms(), true).bytes()
+    }
+
     pub(super) fn run_once(&mut self, transaction: &TransactionRequest, record: &Bytes) -> TransactionResult {
         let entry = self.stabilize(record)?;
-        let recorded = Current::at(&entry, &Path::ROOT, self.env.time.unix_ms(), true).bytes();
-        if let Some(encoded) = unless_mutant!(RecordedReplyIgnored, recorded, None) {
+        if let Some(encoded) = self.recorded_in(&entry) {
             return decode_reply(&encoded, false);
         }
 

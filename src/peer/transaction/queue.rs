@@ -119,7 +119,7 @@ impl CallQueue {
         let mut refused = Vec::new();
         let mut is_first = true;
         while let Some(call) = calls.next_if(|call| std::mem::take(&mut is_first) || evaluator.has_room_for(&call.transaction)) {
-            let reply = match &call.ticket {
+            let reply = match call.ticket.as_ref().filter(|_| !evaluator.has_recorded(&call.transaction)) {
                 None => evaluator.run(&call.transaction),
                 Some(ticket) if receipts.is_full_for(ticket) => {
                     refused.push(call);
