@@ -719,6 +719,8 @@ rules! {
     GuardTakesAnySibling("guard_takes_any_sibling", "filter", Gate),
     /// An append replaces the siblings of an array by the newest one.
     AppendDropsSiblings("append_drops_siblings", "evaluate", Gate),
+    /// An increment in a transaction replaces the siblings of a number by a sum with the newest one.
+    SumDropsSiblings("sum_drops_siblings", "evaluate", Gate),
     /// A transaction runs again although its reply has been recorded.
     RecordedReplyIgnored("recorded_reply_ignored", "coordinator", Gate),
     /// The reply of a transaction that has written nothing is not recorded.

@@ -193,7 +193,8 @@ pub(crate) fn encode_reply(reply: &TransactionResult, bytes_max: usize) -> Optio
 
 /// Empty bytes stand for a lost reply.
 pub(crate) fn decode_reply(encoded: &[u8], has_written: bool) -> TransactionResult {
-    msgpack::decode(encoded).unwrap_or_else(|_| Err(Failure::reply_lost(has_written)))
+    let reply = msgpack::decode::<Result<_, BareFailure>>(encoded).map_err(|_| Failure::reply_lost(has_written))?;
+    reply.map_err(Failure::from)
 }
 
 fn encode_whole(reply: &TransactionResult, bytes_max: usize) -> Option<Bytes> {

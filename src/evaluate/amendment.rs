@@ -2,11 +2,11 @@
 
 use super::condition::Current;
 use super::evaluation::Evaluation;
-use super::native::{add_to_json, bad_request, check_parents, subject};
+use super::native::{add_to_json, bad_request, check_parents, has_siblings, subject};
 use super::patch::{patch_element, wrap};
 use crate::broken::unless_mutant;
 use crate::message::operation::{Amend, Amendment, OperationError, Outcome};
-use crate::message::{Body, Change, Failure, FailureKind};
+use crate::message::{Body, Change};
 use crate::vclock::{Path, Rendered, Value, json_text};
 use bytes::Bytes;
 
@@ -59,9 +59,4 @@ fn merge(whole: &Current<'_>, path: &Path, patch: &Bytes) -> Result<Evaluation, 
         None => None,
     };
     Ok(Evaluation::update(of_element.unwrap_or(Change::Merge(wrapped)), Outcome::Stored))
-}
-
-fn has_siblings(path: &Path) -> OperationError {
-    let message = format!("{} has siblings; nothing was written. Read them, and write one value with that context", subject(path));
-    Failure::new(FailureKind::TooManySiblings, message).into()
 }

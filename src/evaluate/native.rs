@@ -5,7 +5,7 @@
 use super::condition::Current;
 use super::evaluation::Evaluation;
 use super::{hashes, strings};
-use crate::broken::mutant;
+use crate::broken::{mutant, unless_mutant};
 use crate::message::operation::{OperationError, Outcome};
 use crate::message::{Body, Change, Expiry, Failure, FailureKind, ValueType};
 use crate::vclock::{Path, Value};
@@ -60,12 +60,18 @@ pub(super) fn add_at_path(whole: &Current<'_>, path: &str, amount: i64) -> Resul
 /// `whole` is the key's value.
 pub(super) fn add_to_json(whole: &Current<'_>, dotted: &str, amount: i64) -> Result<Evaluation, OperationError> {
     let path = Path::parse(dotted).map_err(|error| bad_request(&error.to_string()))?;
-    if whole.at_path(&path).exists() {
+    let current = whole.at_path(&path);
+    if current.exists() {
+        // The sum would replace all siblings. The amount of a counter leaves them as they are.
+        let has_conflict = || whole.with_siblings(&path).is_some_and(|rendered| rendered.value.is_none());
+        if !current.is_counter() && unless_mutant!(SumDropsSiblings, has_conflict(), false) {
+            return Err(has_siblings(&path));
+        }
+
         let sum = if path.is_root() { add(whole, amount) } else { add_at_path(whole, dotted, amount) };
         return sum.map_err(|error| match error {
             OperationError::NotAnInteger | OperationError::FieldNotAnInteger | OperationError::WrongType => {
-                let cause = if whole.at_path(&path).value().is_none() { "has siblings" } else { "is not a 64-bit integer" };
-                bad_request(&format!("cannot add to {}, which {cause}", subject(&path)))
+                bad_request(&format!("cannot add to {}, which is not a 64-bit integer", subject(&path)))
             }
             error => error,
         });
@@ -86,6 +92,11 @@ pub(super) fn check_parents(whole: &Current<'_>, missing: &Path) -> Result<(), O
         None | Some((ValueType::Map, _)) => Ok(()),
         Some((_, parent)) => Err(bad_request(&format!("cannot add to `{missing}`: {} is not an object", subject(&parent)))),
     }
+}
+
+pub(super) fn has_siblings(path: &Path) -> OperationError {
+    let message = format!("{} has siblings; nothing was written. Read them, and write one value with that context", subject(path));
+    Failure::new(FailureKind::TooManySiblings, message).into()
 }
 
 pub(super) fn subject(path: &Path) -> String {

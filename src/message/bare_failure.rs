@@ -97,7 +97,9 @@ mod tests {
         starting.mark_starting();
         let denied = Failure::permission_denied("no write");
 
-        for failure in [plain, starting, denied, Failure::stopping(), Failure::plain_integer("a number")] {
+        for failure in
+            [plain, starting, denied, Failure::stopping(), Failure::plain_integer("a number"), Failure::not_a_document("bytes")]
+        {
             assert_eq!(Failure::from(BareFailure::from(&failure)), failure);
         }
     }

@@ -136,7 +136,7 @@ impl Failure {
 
     /// Replaces a reply that was too large for a receipt.
     pub(crate) fn reply_lost(has_written: bool) -> Failure {
-        let cause = "its reply was too large to survive the failure of an owner";
+        let cause = "its reply was too large to be kept for a retry";
         if has_written {
             // Clients repeat a request after any other kind of failure.
             Failure::new(FailureKind::Unknown, format!("the write was applied, but {cause}; do not repeat it"))

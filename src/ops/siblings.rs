@@ -14,3 +14,13 @@ pub(crate) fn whole_values(found: &Found, path: &str) -> Result<Vec<Value>, Malf
     let depth = Path::parse(path).map_err(|_| MalformedConflicts)?.depth();
     copies::complete(found.value.as_ref(), &found.conflicts, depth)
 }
+
+/// About the size of the [`whole_values`].
+pub(crate) fn whole_values_bytes(found: &Found) -> usize {
+    // Each copy repeats the undisputed fields, and may repeat one value of each conflict.
+    let copies = found.conflicts.iter().map(|conflict| conflict.values.len()).max().unwrap_or(1);
+    let largest = |values: &[Value]| values.iter().map(|value| to_bytes(value).len()).max().unwrap_or(0);
+    let copy_bytes =
+        largest(found.value.as_slice()) + found.conflicts.iter().map(|conflict| largest(&conflict.values)).sum::<usize>();
+    copies * copy_bytes
+}

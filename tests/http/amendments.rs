@@ -13,9 +13,11 @@ async fn a_document_is_tested_changed_and_returned_in_one_request() {
     let cluster = Cluster::new("http-amendments", 3).serving(&[Frontend::Http]).form().await;
     let endpoints = cluster.endpoints();
     check_documents(&endpoints[0]).await;
+    check_counter_expiry(&endpoints[0]).await;
     check_transactions(&endpoints[1]).await;
     check_concurrent_appends(&endpoints).await;
     check_siblings(&endpoints[2]).await;
+    check_size_of_pages(&endpoints[2]).await;
     check_rust_client(&cluster).await;
     check_command(&cluster).await;
     cluster.check_events();
@@ -59,6 +61,17 @@ async fn check_documents(http: &Endpoint) {
     let renewed = http.call(&format!("PATCH /doc/t/home?expire=600&{IF_OPEN}&return"), r#"{"a":null}"#, 200).await;
     assert_eq!(renewed.trim(), r#"{"b":2}"#);
     http.call("DELETE /doc/t?if=views%3D2", "", 204).await;
+}
+
+async fn check_counter_expiry(http: &Endpoint) {
+    for path in ["/doc/counter", "/doc/fields/counter"] {
+        for (ttl, minutes) in [("600", Some(10)), ("6000", Some(100)), ("keep", Some(100)), ("never", None)] {
+            http.call(&format!("POST {path}?return&ttl={ttl}"), r#"{"increment":1}"#, 200).await;
+            let seconds = http.get(path).await.header("henge-ttl").map(|seconds| seconds.parse::<u32>().unwrap());
+            assert_eq!(seconds.map(|seconds| (seconds + 30) / 60), minutes, "{path} with ttl={ttl}");
+        }
+        assert_eq!(http.get(path).await.json(), 4);
+    }
 }
 
 async fn check_transactions(http: &Endpoint) {
@@ -112,6 +125,23 @@ async fn check_siblings(http: &Endpoint) {
         assert_eq!((&results[0]["values"], &results[0]["status"], &results[1]["status"]), (&whole, &json!(200), &json!(409)));
     }
     assert_eq!((&batch["results"][2]["values"], &batch["results"][2]["status"]), (&json!([]), &json!(200)));
+}
+
+/// Each document takes 100 kB in the store, and 1.2 MB as whole siblings.
+async fn check_size_of_pages(http: &Endpoint) {
+    for key in ["wide:1", "wide:2"] {
+        let path = format!("/doc/{key}");
+        http.call(&format!("PUT {path}"), &json!({"rank": 1, "text": "x".repeat(100_000)}).to_string(), 201).await;
+        let context = http.get(&path).await.context().to_string();
+        for number in 0..12 {
+            let body = number.to_string();
+            http.request("PUT", &format!("{path}/n"), &[JSON, ("Henge-Context", &context)], Some(body.as_bytes())).await;
+        }
+    }
+    for query in ["", "&order=rank"] {
+        let page = http.get(&format!("/keys?prefix=wide:&siblings{query}")).await.ok().json();
+        assert_eq!((&page["keys"], &page["more"]), (&json!(["wide:1"]), &json!(true)));
+    }
 }
 
 async fn check_rust_client(cluster: &Cluster) {

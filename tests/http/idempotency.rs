@@ -39,6 +39,7 @@ async fn every_write_runs_once_and_repeats_its_response_after_a_failover() {
     let mut cluster = Cluster::new("http-idempotency", 3).serving(&[Frontend::Http]).form().await;
     let endpoints = cluster.endpoints();
     check_all_routes_are_listed(&endpoints[0]).await;
+    check_bodies(&endpoints[0]).await;
 
     let mut responses = Vec::new();
     for (number, (_, line, body, status)) in WRITES.iter().enumerate() {
@@ -70,6 +71,21 @@ async fn every_write_runs_once_and_repeats_its_response_after_a_failover() {
     let most = json!({"operations": vec![json!({"key": "n", "increment": 1}); 256]}).to_string();
     assert_eq!(send(&endpoints[1], "POST /transact", &most, "most").await.ok().json()["results"][255]["sum"], 256);
     cluster.check_events();
+}
+
+async fn check_bodies(http: &Endpoint) {
+    let put = |key: &str| Request::new("PUT /kv/k").header("Idempotency-Key", key);
+    let lease = || put("lease").header("If-None-Match", "*");
+    http.send(lease().chunked(&[b"a", b"b"], &[])).await.assert_status(201, "");
+    http.send(lease().body("ab")).await.assert_status(201, "");
+
+    for _ in 0..2 {
+        send(http, "PATCH /doc/k/a", "1", "bytes").await.assert_status(409, "not-a-document");
+    }
+
+    let large = || put("damaged").body(vec![0; 1_100_000]);
+    assert_eq!(http.send(large().header("Henge-Checksum", "xxh3=0000000000000000")).await.status, 400);
+    http.send(large()).await.assert_status(201, "");
 }
 
 async fn check_all_routes_are_listed(http: &Endpoint) {

@@ -78,7 +78,7 @@ fn make_siblings(world: &mut World, path: &'static str, values: [&'static str; 2
     }
 }
 
-pub(super) fn guarded_append_meets_siblings(seed: u64, print_trace: bool) -> Vec<Violation> {
+pub(super) fn guarded_writes_meet_siblings(seed: u64, print_trace: bool) -> Vec<Violation> {
     let mut world = start_cluster(seed, 3, print_trace);
     expect_append(&mut world, 1, 1, false, Ok(None));
     write(&mut world, Change::Put(Body::Json(r#"{"status":"open"}"#.into())), Bytes::new());
@@ -90,6 +90,13 @@ pub(super) fn guarded_append_meets_siblings(seed: u64, print_trace: bool) -> Vec
 
     make_siblings(&mut world, "log", ["[3]", "[4]"]);
     expect_append(&mut world, 2, 5, false, Err(FailureKind::TooManySiblings));
+
+    make_siblings(&mut world, "count", ["100", "2"]);
+    let options = WriteOptions { returned: Some("count".into()), ..WriteOptions::default() };
+    let increment = Write { key: KEY.into(), change: Change::Increment { path: "count".into(), amount: 1 }, options };
+    let refusal = world.run_task(1, async move |task| increment.send(&Frontend::new(task)).await.err()).flatten();
+    let is_refused = refusal.is_some_and(|failure| failure.kind == FailureKind::TooManySiblings);
+    expect(&mut world, "transaction", is_refused, "an increment has replaced siblings");
     finish(world)
 }
 

@@ -45,7 +45,7 @@ impl Evaluator<'_> {
             }
         );
         let bytes_max = VALUE_BYTES_MAX.min(ROUND_BYTES_MAX - self.changes.bytes - RESERVED_BYTES / 2);
-        let encoded = encode_reply(&reply, bytes_max).or_else(|| encode_reply(&reply.clone().map(without_values), bytes_max));
+        let encoded = encode_reply(&reply, bytes_max).or_else(|| encode_reply(&Ok(without_values(&reply)?), bytes_max));
         let step = KeyStep::writing(record.clone()).then(StepWrite::Record(encoded.unwrap_or_default()));
         let recording = TransactionRequest::new([step]).with_detail(Detail::Values);
         self.run_steps(&recording, &recording.steps).map_err(|_| Failure::reply_lost(has_written(&reply)))?;
@@ -54,7 +54,8 @@ impl Evaluator<'_> {
 }
 
 /// The caller of a transaction with a false condition needs only the tags.
-fn without_values(mut outcome: TransactionOutcome) -> TransactionOutcome {
+fn without_values(reply: &TransactionResult) -> Option<TransactionOutcome> {
+    let mut outcome = reply.as_ref().ok().filter(|outcome| !outcome.succeeded())?.clone();
     outcome.results.iter_mut().for_each(|result| result.previous = None);
-    outcome
+    Some(outcome)
 }

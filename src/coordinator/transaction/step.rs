@@ -4,7 +4,7 @@ use super::restore::{Stamp, restore};
 use super::{Changes, Evaluator, MergedKey, superseded_in};
 use crate::broken::mutant;
 use crate::coordinator::reply::{ReplicaCounts, Target, render_reply};
-use crate::coordinator::{FoldScope, Intent, Lifetime, PrepareError, View, Written, receipt};
+use crate::coordinator::{DraftError, FoldScope, Intent, Lifetime, PrepareError, View, Written, receipt};
 use crate::evaluate::{Current, Evaluation, KeyView, check_field_tests, evaluate};
 use crate::limits::{IDEMPOTENCY_MS, TTL_MS_MAX};
 use crate::message::operation::{Edit, OperationError, Outcome};
@@ -55,6 +55,9 @@ impl Write {
                 return Write::of(Edit::DELETE_KEY, current, wall_ms);
             }
             Change::Expire => Intent::Expire { never: expires_at.is_never() },
+            Change::Increment { path, amount } => {
+                Intent::Increment { path: Path::parse(&path).map_err(DraftError::from)?, amount, ends: expiry != Expiry::Keep }
+            }
             change => Intent::of(change, WriteExpiry::Unset)?,
         };
         let kept = (expiry == Expiry::Keep).then_some(KeyRead { expires_at: current, is_majority: true });

@@ -3,6 +3,7 @@
 //! The request first *claims* its key, which fails if another request has it. A write that is one transaction then has its reply
 //! recorded in the same round. Any other write does no harm if it runs twice, and its response is added to the claim afterwards.
 
+use super::body::BufferedBody;
 use super::problem::{Kind, Problem};
 use super::routes::HandlerResult;
 use super::state::AppState;
@@ -15,7 +16,7 @@ use aws_lc_rs::digest::{Context, SHA256};
 use axum::body::{Body, to_bytes};
 use axum::http::header::{CONTENT_TYPE, IF_MATCH, IF_NONE_MATCH};
 use axum::http::request::Parts;
-use axum::http::{HeaderName, HeaderValue, StatusCode};
+use axum::http::{HeaderName, HeaderValue};
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
 use http_body_util::BodyExt;
@@ -74,13 +75,13 @@ impl Once {
 
         // A client may well allow more time when it tries again.
         let parameters = query_string::pairs(parts.uri.query().unwrap_or_default()).filter(|(name, _)| *name != "deadline");
-        let parameters = parameters.flat_map(|(name, value)| [name.as_bytes(), value.unwrap_or_default().as_bytes()]);
+        let parameters = parameters.map(|(name, value)| [name.as_bytes(), value.unwrap_or_default().as_bytes()]);
         let headers = parts.headers.iter().filter(|(name, _)| DISTINCTIVE_HEADERS.contains(name));
-        let mut headers = Vec::from_iter(headers.map(|(name, value)| [name.as_str().as_bytes(), value.as_bytes()]));
-        headers.sort_unstable();
+        let mut pairs = Vec::from_iter(headers.map(|(name, value)| [name.as_str().as_bytes(), value.as_bytes()]).chain(parameters));
+        pairs.sort_unstable();
 
         let target = [parts.method.as_str().as_bytes(), parts.uri.path().as_bytes()];
-        let head = digest(target.into_iter().chain(parameters).chain(headers.into_iter().flatten()));
+        let head = digest(target.into_iter().chain(pairs.into_iter().flatten()));
         let request = digest([&key.0.to_be_bytes()[..], &head.0.to_be_bytes()]);
         Ok(Once(Some(Box::new(Keyed { key, request, deadline_ms, is_transacted: false }))))
     }
@@ -114,24 +115,25 @@ impl Once {
         if keyed.is_transacted { result } else { Box::pin(keyed.store(state, result, None)).await }
     }
 
-    /// Like [`Once::run`], for a write that streams its body. A repetition is read to its end, and must be the same.
+    /// Like [`Once::run`], for a write that streams the rest of its body after `start`. A repetition is read to its end, and must be the same.
     pub(super) async fn run_upload<F: Future<Output = HandlerResult>>(
         &self,
         state: &AppState,
+        start: Option<BufferedBody>,
         body: Body,
-        write: impl FnOnce(Body) -> F,
+        write: impl FnOnce(Option<BufferedBody>, Body) -> F,
     ) -> HandlerResult {
-        let Some(keyed) = &self.0 else { return write(body).await };
+        let Some(keyed) = &self.0 else { return write(start, body).await };
         let upload = BodyDigest(Arc::new(Mutex::new(Context::new(&SHA256))));
+        upload.context().update(start.as_ref().map_or(&[], |start| &start.bytes));
         let body = upload.watch(body);
 
         let Some(stored) = keyed.claim(state).await.map_err(Problem::closing)? else {
-            let result = write(body).await;
-            // A refused upload has not been read to its end.
-            let upload = result.is_ok().then(|| upload.finish());
-            return keyed.store(state, result, upload).await;
+            let result = write(start, body).await;
+            return keyed.store(state, result, Some(upload.finish())).await;
         };
 
+        drop(start);
         if let Some(first) = &stored.upload {
             drain(body).await?;
             if *first != upload.finish() {
@@ -154,19 +156,13 @@ impl Keyed {
         if stored.is_empty() { Ok(None) } else { msgpack::decode(&stored).map(Some).map_err(|_| malformed()) }
     }
 
-    /// A request that has failed for the time being is to run again.
+    /// A failure is not stored. It may be that of one attempt, such as an upload that was cut off, or lost to another attempt.
     async fn store(&self, state: &AppState, result: HandlerResult, upload: Option<Bytes>) -> HandlerResult {
-        let response = result.into_response();
-        if response.status().is_server_error() || response.status() == StatusCode::REQUEST_TIMEOUT {
-            return Ok(response);
-        }
-
-        let first = StoredResponse::of(response, upload).await?;
+        let first = StoredResponse::of(result?, upload).await?;
         let encoded = if first.body.len() <= STORED_BODY_BYTES_MAX {
             msgpack::encode(&first)
         } else {
-            let detail = "the request was done, but its response was too large to keep";
-            let lost = Problem::new(Kind::TooLarge, detail).next("read the keys to check; do not send it with a new key");
+            let lost = Problem::from(Failure::reply_lost(true)).next("read the keys to check");
             msgpack::encode(&StoredResponse::of(lost.into_response(), None).await?)
         };
 

@@ -12,7 +12,7 @@ use super::state::AppState;
 use super::transaction;
 use crate::auth::Action;
 use crate::gateway::json::{KeyJson, to_long_json};
-use crate::limits::{KEY_BYTES_MAX, SCAN_PAGE_KEYS_MAX, VALUE_BYTES_MAX, scan_page_bytes, scan_working_bytes};
+use crate::limits::{KEY_BYTES_MAX, KEY_STATE_BYTES_MAX, SCAN_PAGE_KEYS_MAX, VALUE_BYTES_MAX, scan_page_bytes, scan_working_bytes};
 use crate::message::DatabaseId;
 use crate::message::folders::Direction;
 use crate::message::query::IndexState;
@@ -139,7 +139,8 @@ fn range_of(query: &Query) -> Result<Range, Problem> {
     // The cursor of an order is longer than its key.
     let bound = |name| if filter.has_order() { Ok(query.bytes(name).into()) } else { key_parameter(query, name) };
     let scan = scan.between(bound("after")?, bound("before")?, direction);
-    Ok(Range { scan, filter, projection, read, page_bytes: VALUE_BYTES_MAX, patience: Duration::ZERO })
+    let copies_siblings = query.flag("siblings")?;
+    Ok(Range { scan, filter, projection, read, page_bytes: VALUE_BYTES_MAX, copies_siblings, patience: Duration::ZERO })
 }
 
 /// The memory that reading a range takes, in bytes. The last value of a page may take as much as the others together.
@@ -178,7 +179,8 @@ async fn list_page(state: &AppState, query: &Query, range: Range) -> HandlerResu
         remarks: Remarks::of(&page.effort, &range, page.next.is_some()),
         rest: Rest::of(page.next, query),
     };
-    let bytes: usize = page.matches.iter().map(|entry| ENTRY_BYTES + entry.key.len() + entry.bytes()).sum();
+    let bytes: usize =
+        page.matches.iter().map(|entry| ENTRY_BYTES + entry.key.len() + entry.bytes().min(KEY_STATE_BYTES_MAX)).sum();
     Ok(json_text_response(StatusCode::OK, to_long_json(&listed, ENTRY_BYTES + bytes)))
 }
 

@@ -183,7 +183,8 @@ impl Kind {
                 status: StatusCode::PRECONDITION_REQUIRED,
                 name: "precondition-required",
                 title: "The request must name the version that it changes",
-                next: "GET the array, and send the ETag of that response in If-Match, or its Henge-Context",
+                next: "GET the array, and send the ETag of that response in If-Match, or its Henge-Context; or send an \
+                       Idempotency-Key, and no w",
             },
             NoPreconditions => Metadata {
                 status: StatusCode::NOT_IMPLEMENTED,

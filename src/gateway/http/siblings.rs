@@ -8,7 +8,7 @@ use super::routes::HandlerResult;
 use crate::gateway::json::ValueJson;
 use crate::limits::KEY_STATE_BYTES_MAX;
 use crate::message::{ETag, Found, Value};
-use crate::ops::siblings::{to_bytes, whole_values};
+use crate::ops::siblings::{whole_values, whole_values_bytes};
 use crate::ops::{Lookup, Part, Read};
 use crate::vclock::SignedContext;
 use axum::http::StatusCode;
@@ -51,13 +51,8 @@ pub(super) fn documents(found: &Found, path: &str) -> Result<Vec<ValueJson>, Pro
         return Err(not_a_document(bytes));
     }
 
-    // Each copy repeats the undisputed fields, and may repeat one value of each conflict.
-    let copies = found.conflicts.iter().map(|conflict| conflict.values.len()).max().unwrap_or(1);
-    let largest = |values: &[Value]| values.iter().map(|value| to_bytes(value).len()).max().unwrap_or(0);
-    let copy_bytes =
-        largest(found.value.as_slice()) + found.conflicts.iter().map(|conflict| largest(&conflict.values)).sum::<usize>();
-    if copies * copy_bytes > KEY_STATE_BYTES_MAX {
-        let detail = format!("{copies} whole documents would exceed {KEY_STATE_BYTES_MAX} bytes");
+    if whole_values_bytes(found) > KEY_STATE_BYTES_MAX {
+        let detail = format!("the whole documents would exceed {KEY_STATE_BYTES_MAX} bytes");
         return Err(Problem::new(Kind::TooLarge, detail).next("omit siblings to get only the paths that are in conflict"));
     }
 

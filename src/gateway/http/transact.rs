@@ -27,8 +27,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 use std::collections::BTreeMap;
 
-const AFTER_UNKNOWN: &str =
-    "repeat the request if it has an Idempotency-Key; otherwise it could apply twice, so GET a key with ?linearizable to check";
+const AFTER_UNKNOWN: &str = "GET a key with ?linearizable to check; repeat the request only if it has an Idempotency-Key";
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]

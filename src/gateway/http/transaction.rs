@@ -25,7 +25,7 @@ pub(super) fn problem(failure: Failure) -> Problem {
     match failure.kind {
         FailureKind::Unavailable => Problem::from(failure).next("try again: this request needs a majority of the key's owners"),
         FailureKind::Unknown => Problem::from(failure)
-            .next("repeat the request if it has an Idempotency-Key; otherwise GET the key with ?linearizable to check"),
+            .next("GET the key with ?linearizable to check, or repeat the request if it has an Idempotency-Key"),
         _ => Problem::from(failure),
     }
 }

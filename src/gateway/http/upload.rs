@@ -24,32 +24,52 @@ pub(super) async fn store(
     target: &KeyPath,
     mut request: WriteRequest,
     headers: &HeaderMap,
-    body: Body,
+    mut body: Body,
 ) -> HandlerResult {
     let length = declared_length(headers)?;
     let checksum = request_checksum(headers)?;
 
     let small_bytes_max = value_from_body(headers, Bytes::new())?.data_bytes_max();
     let may_be_large = length.is_none_or(|length| length > small_bytes_max as u64);
-    if may_be_large && object_meets_quorum(state.backend(), request.options.w).await? {
-        let put = PutRequest { state, target, request: &request, headers, length, checksum };
-        // Boxed, so that the future of a small write stays small.
-        return Box::pin(request.once.run_upload(state, body, |body| put.stream(body, small_bytes_max))).await;
+    let may_stream = may_be_large && object_meets_quorum(state.backend(), request.options.w).await?;
+
+    let received = match length {
+        _ if !may_stream => Received::Whole(read_small(state, headers, std::mem::take(&mut body), small_bytes_max).await?),
+        Some(_) => Received::Start(None),
+        // A chunked body is an ordinary request while it stays within the limits of one.
+        None => match read_start(state, headers, &mut body, small_bytes_max).await? {
+            (whole, None) => Received::Whole(whole),
+            (start, Some(_)) => Received::Start(Some(start)),
+        },
+    };
+    if let Received::Whole(whole) = &received {
+        request.add_body(&whole.bytes);
     }
 
-    match read_body(state, headers, body, small_bytes_max).await {
-        Ok(buffered) => {
-            request.add_body(&buffered.bytes);
-            let put = PutRequest { state, target, request: &request, headers, length, checksum };
-            request.once.run(state, put.write_small(buffered.bytes.clone(), buffered.checksum)).await
+    let put = PutRequest { state, target, request: &request, headers, length, checksum };
+    match received {
+        Received::Whole(whole) => request.once.run(state, put.write_small(whole.bytes.clone(), whole.checksum)).await,
+        // Boxed, so that the future of a small write stays small.
+        Received::Start(start) => {
+            Box::pin(request.once.run_upload(state, start, body, |start, body| put.stream(start, body))).await
         }
-        Err(problem) if problem.status() == StatusCode::PAYLOAD_TOO_LARGE => {
-            let detail =
-                format!("a value above {small_bytes_max} bytes waits only for a majority of its owners; nothing was written");
-            Err(Problem::new(Kind::BadQuery, detail).next("omit w").closing())
-        }
-        Err(problem) => Err(problem),
     }
+}
+
+async fn read_small(state: &AppState, headers: &HeaderMap, body: Body, bytes_max: usize) -> Result<BufferedBody, Problem> {
+    read_body(state, headers, body, bytes_max).await.map_err(|problem| match problem.status() {
+        StatusCode::PAYLOAD_TOO_LARGE => {
+            let detail = format!("a value above {bytes_max} bytes waits only for a majority of its owners; nothing was written");
+            Problem::new(Kind::BadQuery, detail).next("omit w").closing()
+        }
+        _ => problem,
+    })
+}
+
+/// The part of a body that has been read before the write begins.
+enum Received {
+    Whole(BufferedBody),
+    Start(Option<BufferedBody>),
 }
 
 /// A validated request head.
@@ -73,17 +93,8 @@ impl PutRequest<'_> {
         Ok(response)
     }
 
-    async fn stream(&self, mut body: Body, small_bytes_max: usize) -> HandlerResult {
+    async fn stream(&self, start: Option<BufferedBody>, body: Body) -> HandlerResult {
         let PutRequest { state, target, request, headers, length, checksum } = *self;
-
-        // A chunked body is an ordinary request while it stays within the limits of one.
-        let start = match length {
-            Some(_) => None,
-            None => match read_start(state, headers, &mut body, small_bytes_max).await? {
-                (whole, None) => return self.write_small(whole.bytes.clone(), whole.checksum).await,
-                (start, Some(_)) => Some(start),
-            },
-        };
 
         let key = target.key.clone();
         let content_type = content_type(headers)?.to_string();

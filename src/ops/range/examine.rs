@@ -7,6 +7,7 @@ use crate::filter::Diagnosis;
 use crate::limits::{BATCH_IN_FLIGHT_MAX, SCAN_EXAMINED_BYTES_MAX, SCAN_EXAMINED_KEYS_MAX};
 use crate::message::query::{Candidate, Position};
 use crate::message::{Failure, Found, Quorum};
+use crate::ops::siblings::whole_values_bytes;
 use crate::ops::{Backend, Consistency, Projection, Read, Runtime};
 use bytes::Bytes;
 use std::time::Duration;
@@ -116,7 +117,9 @@ impl Range {
     /// It copies the position, so that a selective page does not keep all of its listings in memory.
     fn to_match(&self, Position { term, key }: &Position, found: Option<Found>) -> Match {
         let mut key = Bytes::from([&term[..], key].concat());
-        Match { term: key.split_to(term.len()), key, found: found.and_then(|found| self.projection.apply(found)) }
+        let found = found.and_then(|found| self.projection.apply(found));
+        let copied = found.as_ref().filter(|found| self.copies_siblings && !found.conflicts.is_empty());
+        Match { term: key.split_to(term.len()), key, copied_bytes: copied.map_or(0, whole_values_bytes), found }
     }
 
     async fn read_one(&self, backend: &impl Backend, key: Bytes) -> Result<Option<Found>, Failure> {

@@ -34,6 +34,8 @@ pub struct Range {
     pub read: Read,
     /// A page ends once its values have this size.
     pub page_bytes: usize,
+    /// True if the caller makes whole documents of siblings, so that a value counts with the size of those.
+    pub copies_siblings: bool,
     /// How long an order waits for its index to be built, if that exceeds the timeout.
     pub patience: Duration,
 }
@@ -65,11 +67,13 @@ pub struct Match {
     pub found: Option<Found>,
     /// The term by which it is ordered, if there is an order.
     term: Bytes,
+    /// The size of the whole documents that the caller will make of its siblings.
+    copied_bytes: usize,
 }
 
 impl Match {
     pub(crate) fn bytes(&self) -> usize {
-        self.key.len() + self.term.len() + self.found.as_ref().map_or(0, Found::approximate_bytes)
+        self.key.len() + self.term.len() + self.copied_bytes + self.found.as_ref().map_or(0, Found::approximate_bytes)
     }
 
     fn position(&self) -> Position {
@@ -94,6 +98,7 @@ impl Range {
             projection: Projection::Whole,
             read: Read::default(),
             page_bytes: BATCH_RESPONSE_BYTES_MAX,
+            copies_siblings: false,
             patience: PATIENCE,
         }
     }

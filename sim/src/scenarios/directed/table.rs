@@ -805,9 +805,9 @@ pub const DIRECTED: &[Directed] = &[
         detects: &[Rule::SumReplacesParent],
     },
     Directed {
-        name: "a guarded append meets siblings",
-        run: amendments::guarded_append_meets_siblings,
-        detects: &[Rule::GuardTakesAnySibling, Rule::AppendDropsSiblings],
+        name: "guarded writes meet siblings",
+        run: amendments::guarded_writes_meet_siblings,
+        detects: &[Rule::GuardTakesAnySibling, Rule::AppendDropsSiblings, Rule::SumDropsSiblings],
     },
     Directed {
         name: "a refused request is repeated",

@@ -186,6 +186,9 @@ fn transactions_match_the_golden_file() {
 fn a_json_addition_keeps_its_encoding() {
     let encoded = rmp_serde::to_vec(&Operation::AddToJson("p".into(), -1)).unwrap();
     assert_eq!(encoded, b"\x81\xa9AddToJson\x92\xa1p\xff");
+
+    let amendment = StepWrite::from(Mutation::AppendElements("p".into(), "[1]".into(), None));
+    assert_eq!(rmp_serde::to_vec(&amendment).unwrap(), b"\x81\xa9Operation\x81\xa5Amend\x93\xa1p\x81\xa6Append\xc4\x03[1]\xc0");
 }
 
 #[test]
