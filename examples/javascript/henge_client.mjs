@@ -1,9 +1,9 @@
 // A client for henge's documents over HTTP, to be copied into an application. It needs only Node.js 26.
 //
-// It repeats a failed request at the next peer. Each write that could count twice has an Idempotency-Key, and so needs a majority of
-// its key's owners. Puts, deletes and changes of sets do without, so that they also work during a network partition.
+// It repeats a failed request at the next peer. Each write that could count twice has an Idempotency-Key, and so needs a majority
+// of its key's owners. Puts, deletes and changes of sets do without, so that they also work during a network partition.
 //
-// It avoids `fetch`, which would remove the keys "." and ".." from a URL. As always with JSON.parse, integers above 2^53 are rounded.
+// It avoids `fetch`, which would remove the keys "." and ".." from a URL. JSON.parse rounds integers above 2^53.
 
 import { Buffer } from "node:buffer";
 import { randomUUID } from "node:crypto";

@@ -1,7 +1,7 @@
 """A client for henge's documents over HTTP, to be copied into an application. It needs only Python 3.11.
 
-It repeats a failed request at the next peer. Each write that could count twice has an Idempotency-Key, and so needs a majority of
-its key's owners. Puts, deletes and changes of sets do without, so that they also work during a network partition.
+It repeats a failed request at the next peer. Each write that could count twice has an Idempotency-Key, and so needs a majority
+of its key's owners. Puts, deletes and changes of sets do without, so that they also work during a network partition.
 """
 
 import base64

@@ -142,7 +142,12 @@ async function outcome(call, answers, keys = []) {
 
 test("what could apply twice is repeated with one key", async () => {
   const keys = [];
-  for (const call of [(db) => db.increment("k"), (db) => db.transact([]), (db) => db.patch("k", {}), (db) => db.append("k", [], 1)]) {
+  for (const call of [
+    (db) => db.increment("k"),
+    (db) => db.transact([]),
+    (db) => db.patch("k", {}),
+    (db) => db.append("k", [], 1),
+  ]) {
     assert.equal(await outcome(call, ["drop", 204], keys), undefined);
     assert.equal(keys.at(-1), keys.at(-2));
     assert.deepEqual(await outcome(call, [503, 503]), [503, false]);
@@ -153,11 +158,7 @@ test("what could apply twice is repeated with one key", async () => {
 });
 
 test("other writes are repeated, and remember an unknown attempt", async () => {
-  for (const call of [
-    (db) => db.put("k", 1),
-    (db) => db.delete("k"),
-    (db) => db.changeSet("k", { add: ["a"] }),
-  ]) {
+  for (const call of [(db) => db.put("k", 1), (db) => db.delete("k"), (db) => db.changeSet("k", { add: ["a"] })]) {
     assert.equal(await outcome(call, ["drop", 204]), undefined);
     assert.deepEqual(await outcome(call, [504, 503]), [503, true]);
     assert.deepEqual(await outcome(call, ["drop", 412]), [412, true]);
