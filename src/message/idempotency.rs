@@ -56,7 +56,8 @@ impl TransactionRequest {
 }
 
 impl KeyStep {
-    /// True if it writes a record. No client's frame can express that, so only a frontend does it, for a request that it has allowed.
+    /// True if it writes a record. No client's frame can express that, so only a frontend does it, for a request that it has
+    /// allowed.
     pub(crate) fn writes_record(&self) -> bool {
         matches!(self.write, Some(StepWrite::Record(_) | StepWrite::RecordReply)) && is_idempotency_record(&self.key)
     }

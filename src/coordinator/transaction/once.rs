@@ -1,7 +1,7 @@
 //! Runs a transaction only once, although its client may repeat it at any peer.
 //!
 //! A [receipt](crate::consensus::receipts) covers the retries of one peer, and every round writes it again. A client retries for
-//! much longer, so the same bytes also go to a [reply record](crate::message::idempotency), which is an ordinary key with an expiry.
+//! much longer, so the same bytes also go to a [reply record](crate::message::idempotency), an ordinary key with an expiry.
 
 use super::Evaluator;
 use crate::broken::mutant;

@@ -115,7 +115,8 @@ impl Once {
         if keyed.is_transacted { result } else { Box::pin(keyed.store(state, result, None)).await }
     }
 
-    /// Like [`Once::run`], for a write that streams the rest of its body after `start`. A repetition is read to its end, and must be the same.
+    /// Like [`Once::run`], for a write that streams the rest of its body after `start`. A repetition is read to its end, and
+    /// must be the same.
     pub(super) async fn run_upload<F: Future<Output = HandlerResult>>(
         &self,
         state: &AppState,

@@ -7,8 +7,8 @@ pub(super) const REPEAT: &str = "repeat the request with the same Idempotency-Ke
 
 /// Rejects options that a transaction cannot honour. `parameter` is the quorum's name in the query string.
 pub(super) fn check_options(parameter: &str, quorum: Quorum, context: &[u8]) -> Result<(), Problem> {
-    const SUBJECT: &str = "conditional writes, appends, changes of expiry, linearizable reads, writes with return, and increments with \
-                           an Idempotency-Key";
+    const SUBJECT: &str = "conditional writes, appends, changes of expiry, linearizable reads, writes with return, and increments \
+                           with an Idempotency-Key";
     if !matches!(quorum, Quorum::Default | Quorum::Exactly(1)) {
         let detail = format!("{SUBJECT} always use a majority of the owners");
         return Err(Problem::new(Kind::BadQuery, detail).next(format!("omit {parameter}")));
