@@ -2,7 +2,7 @@
 
 use super::{assert_replies, last_reply};
 use crate::harness::process::{PROGRAM, command, run};
-use crate::harness::{Cluster, Frontend};
+use crate::harness::{Cluster, Frontend, machine};
 use crate::resp_client::Redis;
 use std::collections::BTreeSet;
 use tokio::task::JoinSet;
@@ -131,6 +131,8 @@ async fn counts_types_and_pages_of_large_collections_are_right_at_owners_and_oth
 
 #[tokio::test]
 async fn every_peer_can_rename_the_largest_set() {
+    // On a busy machine, the step of such a SADD takes long enough to count as a pause of its peer.
+    machine::reserve_a_core();
     let cluster = Cluster::new("resp-rename-set", 2).serving(&[Frontend::Resp]).form().await;
     let mut redis = Redis::connect(cluster.peers[0].resp()).await;
     for part in 0..16 {
