@@ -125,6 +125,17 @@ async fn check_siblings(http: &Endpoint) {
         assert_eq!((&results[0]["values"], &results[0]["status"], &results[1]["status"]), (&whole, &json!(200), &json!(409)));
     }
     assert_eq!((&batch["results"][2]["values"], &batch["results"][2]["status"]), (&json!([]), &json!(200)));
+
+    // Bytes, and a document that looks like them.
+    let context = http.get("/kv/alike").await.context().to_string();
+    for (content_type, body) in [("application/octet-stream", "x"), ("application/json", r#"{"text":"x"}"#)] {
+        let headers = [("Content-Type", content_type), ("Henge-Context", &context)];
+        http.request("PUT", "/kv/alike", &headers, Some(body.as_bytes())).await.assert_status(201, "");
+    }
+    let read = http.send_json("POST", "/transact", r#"{"operations":[{"key":"alike","return":true}]}"#).await.ok().json();
+    let mut kinds: Vec<String> = serde_json::from_value(read["results"][0]["conflict_kinds"][0].clone()).unwrap();
+    kinds.sort();
+    assert_eq!(kinds, ["bytes", "json"]);
 }
 
 /// Each document takes 100 kB in the store, and 1.2 MB as whole siblings.

@@ -17,10 +17,10 @@ use super::state::AppState;
 use super::transaction;
 use crate::auth::Action;
 use crate::base::concurrent::for_each_concurrent;
-use crate::gateway::json::{ConflictJson, KeyJson, ValueJson, to_json};
+use crate::gateway::json::{FoundJson, KeyJson, ValueJson, to_json};
 use crate::limits::{BATCH_BYTES_MAX, BATCH_IN_FLIGHT_MAX, BATCH_RESPONSE_BYTES_MAX};
 use crate::message::bucket_key::BucketKey;
-use crate::message::{ETag, Failure, Found, Manifest, Missing, Value};
+use crate::message::{ETag, Failure, Found, Missing};
 use crate::ops::buckets::ExistingBuckets;
 use crate::ops::{Lookup, Read, Write, WriteOptions, Written};
 use crate::server::Class;
@@ -39,16 +39,9 @@ const WINDOW_SHARE: usize = 64;
 pub(super) struct EntryResult {
     key: KeyJson,
     status: u16,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    kind: Option<&'static str>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    value: Option<ValueJson>,
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    conflicts: Vec<ConflictJson>,
-    /// The kind of each value in `conflicts`, whose JSON alone does not tell bytes from a document of the same shape.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    conflict_kinds: Vec<Vec<&'static str>>,
-    /// With `siblings`, whole documents take the place of the four members above.
+    #[serde(flatten)]
+    found: FoundJson,
+    /// With `siblings`, whole documents take the place of `found`.
     #[serde(skip_serializing_if = "Option::is_none")]
     values: Option<Vec<ValueJson>>,
     /// Seconds until the first part of the value expires, rounded up.
@@ -90,10 +83,7 @@ impl EntryResult {
         EntryResult {
             key: KeyJson::new(key),
             status: status.as_u16(),
-            kind: None,
-            value: None,
-            conflicts: Vec::new(),
-            conflict_kinds: Vec::new(),
+            found: FoundJson::default(),
             values: None,
             ttl: None,
             hidden: None,
@@ -138,29 +128,13 @@ impl EntryResult {
 
     fn with_conflicts(key: &[u8], found: &Found) -> EntryResult {
         let status = if found.conflicts.is_empty() { StatusCode::OK } else { StatusCode::MULTIPLE_CHOICES };
-        EntryResult {
-            kind: found.value.as_ref().map(kind_of),
-            value: found.value.as_ref().map(ValueJson::new),
-            conflicts: ConflictJson::all(&found.conflicts),
-            conflict_kinds: found.conflicts.iter().map(|conflict| conflict.values.iter().map(kind_of).collect()).collect(),
-            ..EntryResult::new(key, status)
-        }
+        EntryResult { found: FoundJson::new(found), ..EntryResult::new(key, status) }
     }
 
     fn missing(key: &[u8], missing: &Missing, presentation: Presentation) -> EntryResult {
         let values = presentation.has_whole_documents.then(Vec::new);
         let status = if values.is_some() { StatusCode::OK } else { StatusCode::NOT_FOUND };
         EntryResult { values, context: Some(SignedContext::to_text(&missing.context)), ..EntryResult::new(key, status) }
-    }
-}
-
-pub(super) fn kind_of(value: &Value) -> &'static str {
-    match value {
-        Value::Json(_) => "json",
-        Value::Typed(_) if Manifest::of(value).is_some() => "object",
-        Value::Bytes(_) | Value::Typed(_) => "bytes",
-        Value::Counter(_) => "counter",
-        Value::Set(_) => "set",
     }
 }
 

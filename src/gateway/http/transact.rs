@@ -1,6 +1,6 @@
 //! `/transact`: tests and changes the keys of one hash tag atomically.
 
-use super::batch::{check_headers, kind_of};
+use super::batch::check_headers;
 use super::batch_body::{Entries, ValueFields, bad_body, is_null, parse_expire, parse_key, parse_object, parse_ttl, present};
 use super::body::read_body;
 use super::conditional::{condition_failed, etag_text};
@@ -14,7 +14,7 @@ use super::state::{AppState, unexpected_reply};
 use super::transaction;
 use super::update::{Update, UpdateFields};
 use crate::auth::Action;
-use crate::gateway::json::{ConflictJson, KeyJson, ValueJson};
+use crate::gateway::json::{FoundJson, KeyJson};
 use crate::limits::{BATCH_BYTES_MAX, TRANSACTION_OPERATIONS_MAX};
 use crate::message::operation::{self, Amend, Amendment, Edit};
 use crate::message::{Body, Condition, ETag, Expiry, KeyResult, KeyStep, StepWrite, TransactionRequest};
@@ -98,13 +98,9 @@ struct OperationResult {
     /// The result of an increment.
     #[serde(skip_serializing_if = "Option::is_none")]
     sum: Option<i64>,
-    /// This and the next two are as in a batch, if the operation returns a value.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    kind: Option<&'static str>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    value: Option<ValueJson>,
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    conflicts: Vec<ConflictJson>,
+    /// Empty unless the operation returns a value.
+    #[serde(flatten)]
+    found: FoundJson,
 }
 
 pub(super) async fn post(Extension(state): Extension<AppState>, request: Request) -> HandlerResult {
@@ -150,14 +146,11 @@ impl OperationResult {
     fn of(steps: &[KeyStep], results: &[KeyResult]) -> OperationResult {
         let is_increment = |step: &KeyStep| matches!(step.write, Some(StepWrite::Operation(operation::Operation::AddToJson(..))));
         let found = results.last().and_then(|result| result.previous.as_ref());
-        let value = found.and_then(|found| found.value.as_ref());
         OperationResult {
             key: KeyJson::new(&steps[0].key),
             etag: results.last().and_then(|result| result.etag).map(etag_text),
             sum: steps.iter().zip(results).find(|(step, _)| is_increment(step)).and_then(|(_, result)| result.number),
-            kind: value.map(kind_of),
-            value: value.map(ValueJson::new),
-            conflicts: found.map(|found| ConflictJson::all(&found.conflicts)).unwrap_or_default(),
+            found: found.map(FoundJson::new).unwrap_or_default(),
         }
     }
 }

@@ -23,6 +23,7 @@ pub(crate) use security::security_json;
 pub(crate) use serial::{serial_key_json, serial_value_json};
 pub(crate) use status::quorum_text;
 pub use status::{state_text, status_json, sync_text};
+pub(crate) use value::FoundJson;
 pub use value::{ConflictJson, KeyJson, ValueJson};
 pub use verbatim::to_json;
 pub(crate) use verbatim::to_long_json;

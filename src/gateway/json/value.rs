@@ -2,7 +2,7 @@
 
 use super::object::object_json;
 use super::to_json;
-use crate::message::{Conflict, Manifest, Value};
+use crate::message::{Conflict, Found, Manifest, Value};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
@@ -99,6 +99,41 @@ impl ConflictJson {
             values: conflict.values.iter().map(ValueJson::new).collect(),
         };
         conflicts.iter().map(render).collect()
+    }
+}
+
+/// The members of a result that show a value and its siblings. The default has none.
+#[derive(Serialize, Default)]
+pub(crate) struct FoundJson {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    kind: Option<&'static str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    value: Option<ValueJson>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    conflicts: Vec<ConflictJson>,
+    /// The kind of each value in `conflicts`, whose JSON alone does not tell bytes from a document of the same shape.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    conflict_kinds: Vec<Vec<&'static str>>,
+}
+
+impl FoundJson {
+    pub fn new(found: &Found) -> FoundJson {
+        FoundJson {
+            kind: found.value.as_ref().map(kind_of),
+            value: found.value.as_ref().map(ValueJson::new),
+            conflicts: ConflictJson::all(&found.conflicts),
+            conflict_kinds: found.conflicts.iter().map(|conflict| conflict.values.iter().map(kind_of).collect()).collect(),
+        }
+    }
+}
+
+fn kind_of(value: &Value) -> &'static str {
+    match value {
+        Value::Json(_) => "json",
+        Value::Typed(_) if Manifest::of(value).is_some() => "object",
+        Value::Bytes(_) | Value::Typed(_) => "bytes",
+        Value::Counter(_) => "counter",
+        Value::Set(_) => "set",
     }
 }
 
