@@ -32,7 +32,7 @@ pub use fallback::PreferenceList;
 pub(crate) use prepare::PrepareError;
 pub use read::{LocalRead, Merged, RankedOwners, Read, ReadFailure, ReadFilter, ReadTargets, Responsiveness, repair};
 pub use reply::receipt;
-pub(crate) use reply::{Target, plain_reply, read_answer, read_reply, snapshot_reply};
+pub(crate) use reply::{Target, document_reply, plain_reply, read_answer, read_reply, snapshot_reply};
 pub(crate) use scan::{Fanout, QueryResult, QueryRound};
 pub use scan::{Owners, Scan, ScanStep, Standing};
 pub(crate) use selection::{select_scope, select_step};

@@ -5,7 +5,7 @@ use super::update::{Answer, Observed};
 use super::write::{ReceiptContext, Written};
 use crate::message::{Attempt, Found, KeySnapshot, Missing, Receipt, Reply, Value};
 use crate::vclock::{
-    Dot, DotSet, Dots, Entry, ExpiresAt, ExpiryOf, Outline, Path, PlainHeader, SignedContext, SigningKeys, render_with,
+    Dot, DotSet, Dots, Entry, ExpiresAt, ExpiryOf, Outline, Path, PlainHeader, Rendered, SignedContext, SigningKeys, render_with,
     without_markers,
 };
 use bytes::Bytes;
@@ -53,9 +53,7 @@ impl Target<'_> {
             return Bytes::new();
         }
 
-        let live: DotSet = dots.iter().copied().collect();
-        let context = if self.path().is_root() { filled(entry) } else { live.clone() };
-        SignedContext { live, context }.sign(signing_keys, key)
+        sign_read(dots, if self.path().is_root() { filled(entry) } else { DotSet::new() }, signing_keys, key)
     }
 }
 
@@ -86,21 +84,37 @@ pub(super) fn render_reply(
     let rendered = render_with(entry, target.path(), wall_ms, lww, target.expiry());
     let context = target.context(entry, key, rendered.as_ref().map_or(&[], |rendered| &rendered.dots));
 
-    let ReplicaCounts { answered, agreed, stood_in } = replicas;
     match rendered {
-        None => Reply::Missing(Missing { context, answered }),
-        Some(rendered) => Reply::Found(Found {
-            value: rendered.value,
-            conflicts: rendered.conflicts,
-            hidden: rendered.hidden,
-            context,
-            answered,
-            agreed,
-            dots: rendered.dots,
-            stood_in,
-            expiry_ms: rendered.expiry_ms,
-        }),
+        None => Reply::Missing(Missing { context, answered: replicas.answered }),
+        Some(rendered) => found_reply(rendered, context, replicas),
     }
+}
+
+/// Fast path of [`read_reply`] for a whole document that shows all its versions, and on which `answered` owners agree. `seen` is
+/// its context, filled from the partition clock.
+pub(crate) fn document_reply(
+    rendered: Rendered,
+    seen: DotSet,
+    key: &[u8],
+    signing_keys: Option<SigningKeys>,
+    answered: u8,
+) -> Reply {
+    let context = signing_keys.map(|signing_keys| sign_read(&rendered.dots, seen, &signing_keys, key));
+    found_reply(rendered, context.unwrap_or_default(), ReplicaCounts { answered, agreed: answered, stood_in: 0 })
+}
+
+#[inline]
+fn found_reply(rendered: Rendered, context: Bytes, replicas: ReplicaCounts) -> Reply {
+    let Rendered { value, conflicts, hidden, dots, expiry_ms } = rendered;
+    let ReplicaCounts { answered, agreed, stood_in } = replicas;
+    Reply::Found(Found { value, conflicts, hidden, context, answered, agreed, dots, stood_in, expiry_ms })
+}
+
+/// The context of a read that has returned these dots, and has also seen those of `context`.
+fn sign_read(dots: &[Dot], mut context: DotSet, signing_keys: &SigningKeys, key: &[u8]) -> Bytes {
+    let live: DotSet = dots.iter().copied().collect();
+    context.union_with(&live);
+    SignedContext { live, context }.sign(signing_keys, key)
 }
 
 /// The response to a [snapshot read](crate::message::Part::Snapshot).
@@ -161,7 +175,7 @@ pub fn receipt(written: Written, coordinator: Attempt, key: &[u8], signing_keys:
 
 fn filled(entry: &Entry) -> DotSet {
     let mut seen = entry.context().clone();
-    seen.extend(entry.dots());
+    seen.union_with(&entry.dots().collect());
     seen
 }
 

@@ -73,6 +73,7 @@ pub use store::jobs::{DiskEvent, ReadFailure};
 pub(crate) use store::last_read::Reuse;
 pub use store::open::{RecoverySummary, StoreBounds, StoreOpenError, StoreOptions};
 pub use store::read::LookupHint;
+pub(crate) use store::read::StoredDocument;
 pub(crate) use store::replace::Replacement;
 pub use store::{ApplyOutcome, KeyState, ListedKey, Store, StoreError};
 #[cfg(test)]

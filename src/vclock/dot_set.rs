@@ -240,9 +240,13 @@ impl From<Dot> for Interval {
 impl FromIterator<Dot> for DotSet {
     fn from_iter<I: IntoIterator<Item = Dot>>(dots: I) -> DotSet {
         // Most sets have one dot, for which `collect` costs several times as much.
-        let mut intervals = SmallVec::new();
+        let mut intervals: SmallVec<Interval, 3> = SmallVec::new();
         for dot in dots {
-            intervals.push(Interval::from(dot));
+            match intervals.last_mut() {
+                // The leaves of one write have consecutive dots.
+                Some(run) if run.actor == dot.actor && dot.counter.checked_sub(1) == Some(run.last) => run.last = dot.counter,
+                _ => intervals.push(Interval::from(dot)),
+            }
         }
         coalesce(&mut intervals);
         DotSet { intervals }

@@ -43,8 +43,8 @@ pub use document::{
     prepare_edit, remove, render, set, strip_bom,
 };
 pub(crate) use document::{
-    Contents, ExpiryOf, KeyType, Outline, array, copies, hidden_above, is_leaf_text, json_text, render_winner, render_with,
-    set_members, terms, write_string,
+    Contents, ExpiryOf, KeyType, Outline, array, copies, hidden_above, is_leaf_text, json_text, render_packed, render_winner,
+    render_with, set_members, terms, write_string,
 };
 pub use dot::{Actor, Dot, Dots, Generation};
 pub use dot_set::{DotSet, Interval};

@@ -85,7 +85,7 @@ pub enum PathError {
     BadEncoding,
 }
 
-const END: u8 = 0;
+pub(super) const END: u8 = 0;
 const ESCAPE: u8 = 1;
 
 impl Path {
@@ -323,8 +323,9 @@ pub(super) fn check_encoded(encoded: &[u8]) -> Result<(), PathError> {
         return Err(PathError::TooLong);
     }
 
-    // Most paths are the root, or one name of printable ASCII.
-    if encoded.split_last().is_none_or(|(last, name)| *last == END && name.iter().all(|byte| (2..0x80).contains(byte))) {
+    // Most paths are ASCII without escapes, and too short to be too deep.
+    let is_simple = encoded.len() <= DOCUMENT_DEPTH_MAX && encoded.iter().all(|byte| byte.is_ascii() && *byte != ESCAPE);
+    if is_simple && encoded.last().is_none_or(|last| *last == END) {
         return Ok(());
     }
 

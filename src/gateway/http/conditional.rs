@@ -6,7 +6,11 @@ use crate::message::{Condition, ETag};
 use axum::http::header::{CACHE_CONTROL, CONTENT_RANGE, ETAG, IF_MATCH, IF_NONE_MATCH, IF_RANGE, IF_UNMODIFIED_SINCE, RANGE};
 use axum::http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
 use axum::response::{IntoResponse, Response};
+use std::fmt::Write;
 use std::ops::Range;
+
+/// 32 hex digits in quotes.
+const ETAG_TEXT_BYTES: usize = 34;
 
 /// The `ETag` header. It is strong: each dot identifies one immutable write, so equal dots imply equal bytes.
 pub(super) fn etag_header(etag: ETag) -> HeaderValue {
@@ -15,7 +19,10 @@ pub(super) fn etag_header(etag: ETag) -> HeaderValue {
 
 /// A tag in a JSON body has its quotes too, so that it can be copied to `If-Match`.
 pub(super) fn etag_text(etag: ETag) -> String {
-    format!("\"{etag}\"")
+    // `format!` would grow its string twice, for each entry of a page.
+    let mut text = String::with_capacity(ETAG_TEXT_BYTES);
+    write!(text, "\"{etag}\"").expect("writing to a String cannot fail");
+    text
 }
 
 /// The value of `If-Match` or `If-None-Match`.

@@ -9,7 +9,7 @@ use crate::peer::PeerMessage;
 use crate::peer::cluster::Cluster;
 use crate::peer::env::Cx;
 use crate::ring::{MemberId, PartitionId};
-use crate::storage::{ListedKey, LookupHint, Part, Reuse, StoreError};
+use crate::storage::{ListedKey, LookupHint, Part, Reuse, StoreError, StoredDocument};
 use crate::vclock::{MemberQuery, MemberReport, PlainHeader, Selection, live_bytes, pack, pack_without_values};
 use bytes::Bytes;
 use std::sync::Arc;
@@ -62,6 +62,22 @@ impl Replica {
 
         let (packed, lsn) = self.store.read_packed(partition, key, lookup)?;
         live_bytes(packed, cx.now.wall_ms).ok().filter(|_| self.read_barrier(lsn) <= self.store().durable())
+    }
+
+    /// Like [`Replica::read_local_plain`], for a document that needs no general read. `None` also if this replica is incomplete.
+    pub fn read_local_document(
+        &mut self,
+        cx: &Cx<'_>,
+        partition: PartitionId,
+        key: &Bytes,
+        lookup: LookupHint,
+    ) -> Option<StoredDocument> {
+        if !self.can_read_locally(cx.cluster, partition, key) || !self.counts_as_complete(partition) {
+            return None;
+        }
+
+        let document = self.store.read_document(partition, key, lookup, cx.now.wall_ms)?;
+        (self.read_barrier(document.position) <= self.store().durable()).then_some(document)
     }
 
     /// Reads an owned key locally, or at least a selection of it, if that is available immediately.

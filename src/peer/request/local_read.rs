@@ -4,7 +4,7 @@ use super::cardinality::reply_with_cardinality;
 use super::operation::{ReadParams, ReplyTo, send_reply};
 use super::read_mode::ReadMode;
 use super::read_reply::ReadReply;
-use crate::coordinator::{Merged, plain_reply};
+use crate::coordinator::{Merged, document_reply, plain_reply};
 use crate::message::Lsn;
 use crate::peer::env::Cx;
 use crate::peer::replica::Replica;
@@ -28,6 +28,16 @@ pub(super) fn reply_from_local(cx: &mut Cx<'_>, replica: &mut Replica, params: &
         && let Some(reply) = plain_reply(&plain, value, answered, cx.now.wall_ms)
     {
         send_reply(cx, params.to, reply, Lsn(0));
+        return true;
+    }
+
+    if params.path.is_root()
+        && !expects_counter
+        && matches!(params.mode, ReadMode::Value)
+        && let Some(document) = replica.read_local_document(cx, params.partition, &params.key, lookup)
+    {
+        let signing_keys = params.wants_context.then(|| cx.cluster.signing_keys());
+        send_reply(cx, params.to, document_reply(document.rendered, document.context, &params.key, signing_keys, answered), Lsn(0));
         return true;
     }
 

@@ -5,7 +5,7 @@ use super::admit::deadline;
 use super::operation::{ActiveOperation, Machine, ReplyTo, send_reply};
 use super::scan::{choose_owners, long_bounds, send_to_owner};
 use crate::broken::{mutant, unless_mutant};
-use crate::coordinator::{Merged, Outcome, QueryResult, QueryRound, Target, read_reply};
+use crate::coordinator::{Merged, Outcome, QueryResult, QueryRound, Target, document_reply, read_reply};
 use crate::limits::QUERY_VALUES_MAX;
 use crate::message::query::{Query, QueryAnswer, QueryAsk, QueryMessage};
 use crate::message::{Failure, FailureKind, Lsn, OperationId, Reply};
@@ -76,7 +76,7 @@ pub(super) fn send_asks(cx: &mut Cx<'_>, asks: impl Iterator<Item = (MemberId, Q
 /// If the local replica has the state on which R owners agree, its value is the result of a quorum read.
 fn add_values(cx: &Cx<'_>, replica: &mut Replica, round: &QueryRound, result: &mut QueryResult) {
     let Query { search, wants_values, wants_context, last_writer_wins, .. } = round.query();
-    let target = Target::Path(&Path::ROOT, wants_context.then(|| cx.cluster.signing_keys()));
+    let signing_keys = wants_context.then(|| cx.cluster.signing_keys());
     let answered = round.quorum() as u8;
 
     let mut wanted = Vec::new();
@@ -97,13 +97,19 @@ fn add_values(cx: &Cx<'_>, replica: &mut Replica, round: &QueryRound, result: &m
         if 4 * replica.store().read_cost(partition, key, lookup) > room {
             continue;
         }
-        let Some(local) = replica.read_local(cx.cluster, partition, key, None, lookup, Reuse::Likely) else { continue };
-        if !local.complete || unless_mutant!(QueryReturnsOwnValue, local.hash != hash, false) {
-            continue;
-        }
 
-        let merged = Merged { entry: local.entry, answered, agreed: answered, stood_in: 0, behind: Vec::new() };
-        if let Reply::Found(found) = read_reply(&merged, key, target, cx.now.wall_ms, *last_writer_wins) {
+        let is_agreed = |own_hash: u64| unless_mutant!(QueryReturnsOwnValue, own_hash == hash, true);
+        let reply = if let Some(document) = replica.read_local_document(cx, partition, key, lookup) {
+            is_agreed(document.hash).then(|| document_reply(document.rendered, document.context, key, signing_keys, answered))
+        } else {
+            let local = replica.read_local(cx.cluster, partition, key, None, lookup, Reuse::Likely);
+            local.filter(|local| local.complete && is_agreed(local.hash)).map(|local| {
+                let merged = Merged { entry: local.entry, answered, agreed: answered, stood_in: 0, behind: Vec::new() };
+                read_reply(&merged, key, Target::Path(&Path::ROOT, signing_keys), cx.now.wall_ms, *last_writer_wins)
+            })
+        };
+
+        if let Some(Reply::Found(found)) = reply {
             room = room.saturating_sub(found.approximate_bytes());
             candidate.found = Some(Box::new(found));
         }

@@ -13,7 +13,9 @@ use crate::storage::log::location::Location;
 use crate::storage::log::record::Record;
 use crate::storage::trie::{Descent, LeafRef, Slot, Trie, descend_interleaved};
 use crate::vclock::version::{Life, Version, Versions};
-use crate::vclock::{Dot, Entry, ExpiresAt, Kind, LiveDots, PackError, Path, PlainHeader, Timestamp, pack, plain};
+use crate::vclock::{
+    Dot, DotSet, Entry, ExpiresAt, Kind, LiveDots, PackError, Path, PlainHeader, Rendered, Timestamp, pack, plain, render_packed,
+};
 use bytes::{Buf, Bytes};
 use smallvec::SmallVec;
 
@@ -23,6 +25,18 @@ pub struct LookupHint {
     /// The partition of the key, if it has been looked up.
     pub partition: Option<PartitionId>,
     pub(super) leaf: Option<LeafRef>,
+}
+
+/// A document that was rendered from its record.
+#[derive(Debug)]
+pub(crate) struct StoredDocument {
+    pub rendered: Rendered,
+    /// The key's context, filled from the partition clock.
+    pub context: DotSet,
+    /// The hash of its live state.
+    pub hash: u64,
+    /// The LSN that must be durable before responding.
+    pub position: Lsn,
 }
 
 /// A key that is looked up.
@@ -119,6 +133,30 @@ impl Store {
         let plain = plain(&value)?;
         value.advance(plain.value.start);
         Some((plain, value, self.read_barrier(partition, location)))
+    }
+
+    /// Fast path for a whole read of [the usual document](render_packed), at a time in Unix milliseconds. `None` for any other key
+    /// or an uncached record; fall back to [`Store::read`].
+    pub(crate) fn read_document(
+        &mut self,
+        partition: PartitionId,
+        key: &[u8],
+        lookup: LookupHint,
+        wall_ms: u64,
+    ) -> Option<StoredDocument> {
+        let (slot, _) = self.slot_at(partition, key, lookup)?;
+        // The record of a cached collection may lack its deltas.
+        if slot.flags & PLAIN != 0 || self.collections.get(partition, key).is_some() {
+            return None;
+        }
+
+        let location = location_of(slot);
+        let rendered = render_packed(&self.packed_at(location).ok()?, wall_ms)?;
+        self.count_decoded(key, rendered.dots.len() as u64);
+
+        let mut context = self.index.context(partition, key);
+        context.union_with(self.clock(partition));
+        Some(StoredDocument { rendered, context, hash: slot.hash, position: self.read_barrier(partition, location) })
     }
 
     /// The packed entry of a key that is no collection, if it is in memory, and its read barrier. The context is explicit.

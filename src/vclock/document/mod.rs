@@ -29,6 +29,7 @@ pub use members::Members;
 pub(crate) use merge_patch::set_members;
 pub use merge_patch::{DocumentEdit, PreparedEdit, elements, merge_patch, prepare_edit, remove, set};
 pub(crate) use render::outline::{Contents, Outline};
+pub(crate) use render::packed::render_packed;
 pub(crate) use render::winner::{hidden_above, render_winner};
 pub use render::{Conflict, Rendered, Value, render};
 pub(crate) use render::{ExpiryOf, render_with};

@@ -2,6 +2,7 @@
 
 pub(super) mod candidates;
 pub(super) mod outline;
+pub(super) mod packed;
 pub(super) mod winner;
 
 use super::copies;
@@ -336,29 +337,30 @@ impl Renderer {
             let segment = segment(member[0], depth);
             let below = depth + segment.len();
             if let Some(leaf) = single_leaf(member, below) {
-                self.write_name(segment);
+                write_name(segment, &mut self.out);
                 self.out.extend(&leaf.value);
             } else if let Some(candidate) = self.resolve(candidates(member, below), below, last_writer_wins) {
-                self.write_name(segment);
+                write_name(segment, &mut self.out);
                 self.write(&candidate, below, last_writer_wins);
             }
         }
         self.out.push(b'}');
     }
+}
 
-    /// Appends the name of a member, after a comma unless it is the first.
-    fn write_name(&mut self, segment: &[u8]) {
-        if self.out.last() != Some(&b'{') {
-            self.out.push(b',');
-        }
-
-        // A path escapes only control characters, so any other name is stored as it is.
-        let name = &segment[..segment.len() - 1];
-        if !write_literal(name, &mut self.out) {
-            write_string(&segment_name(name), &mut self.out);
-        }
-        self.out.push(b':');
+/// Appends the name of a member, after a comma unless it is the first. `segment` includes its terminator.
+#[inline]
+fn write_name(segment: &[u8], out: &mut Vec<u8>) {
+    if out.last() != Some(&b'{') {
+        out.push(b',');
     }
+
+    // A path escapes only control characters, so any other name is stored as it is.
+    let name = &segment[..segment.len() - 1];
+    if !write_literal(name, out) {
+        write_string(&segment_name(name), out);
+    }
+    out.push(b':');
 }
 
 /// The path segment at byte offset `depth`, including its terminator. Panics if there is none.

@@ -1,5 +1,6 @@
 //! Decodes entries in the general (multi-leaf) form, fully or for one path.
 
+mod leaf_path;
 mod string;
 mod validate;
 
@@ -16,8 +17,8 @@ use crate::vclock::varint::{take, take_array, take_bytes, take_count};
 use crate::vclock::version::{Life, Version, Versions};
 use crate::vclock::{Actor, Dot, DotSet, Entry, ExpiresAt, Generation, Kind, Path, Timestamp, Whole};
 use bytes::Bytes;
+use leaf_path::LeafPath;
 use smallvec::SmallVec;
-use std::borrow::Cow;
 use std::cmp::Ordering;
 use std::ops::Range;
 
@@ -137,7 +138,7 @@ impl<'a> Header<'a> {
             header: self,
             rest: &self.body[self.block_offset(block)?..],
             index: block * BLOCK_LEAVES,
-            path: Cow::Borrowed(&[]),
+            path: LeafPath::Borrowed(&[]),
             previous: Previous::default(),
         })
     }
@@ -169,8 +170,7 @@ struct Cursor<'h, 'a> {
     rest: &'a [u8],
     /// Index of the next leaf.
     index: usize,
-    /// The path of the last leaf decoded. One that shares no prefix is borrowed.
-    path: Cow<'a, [u8]>,
+    path: LeafPath<'a>,
     previous: Previous,
 }
 
@@ -201,7 +201,7 @@ impl Cursor<'_, '_> {
         let order = if self.path.is_empty() { path.len().cmp(&0) } else { path.cmp(&self.path) };
         if order != Ordering::Equal {
             check_encoded(path)?;
-            self.path = Cow::Borrowed(path);
+            self.path = LeafPath::Borrowed(path);
         }
         Ok(order)
     }
@@ -220,13 +220,7 @@ impl Cursor<'_, '_> {
             (first, old) => first.cmp(&old),
         };
 
-        if shared == 0 {
-            self.path = Cow::Borrowed(suffix);
-        } else {
-            let path = self.path.to_mut();
-            path.truncate(shared);
-            path.extend(suffix);
-        }
+        self.path.replace_suffix(shared, suffix);
         check_encoded(&self.path)?;
         Ok(order)
     }
@@ -318,11 +312,11 @@ impl<'a> Collector<'a> {
         }
 
         let path = match &cursor.path {
-            Cow::Borrowed(path) => Path::from_checked_slice(path, |long| self.packed.slice_ref(long)),
-            Cow::Owned(path) if path.len() <= INLINE_BYTES_MAX => Path::from_checked_slice(path, Bytes::copy_from_slice),
-            Cow::Owned(path) => {
+            LeafPath::Borrowed(path) => Path::from_checked_slice(path, |long| self.packed.slice_ref(long)),
+            LeafPath::Joined(path) if path.len() <= INLINE_BYTES_MAX => Path::from_checked_slice(path, Bytes::copy_from_slice),
+            LeafPath::Joined(path) => {
                 if !is_same_path || self.versions.is_empty() {
-                    self.paths.extend(path);
+                    self.paths.extend_from_slice(path);
                 }
                 self.path_ranges.reserve(self.versions.capacity() - self.versions.len());
                 self.path_ranges.push((self.versions.len(), self.paths.len() - path.len()..self.paths.len()));
@@ -378,14 +372,32 @@ impl<'a> Blocks<'a> {
         self.header.min_time_ms
     }
 
+    /// The number of leaves.
+    pub fn count(&self) -> usize {
+        self.header.count
+    }
+
     /// Passes each leaf to `visit`, in order.
     #[inline]
     pub fn for_each_leaf(&self, mut visit: impl FnMut(VersionRef<'_>)) -> Result<(), PackError> {
+        self.all_leaves(|leaf| {
+            visit(leaf);
+            true
+        })?;
+        Ok(())
+    }
+
+    /// True if `accepts` holds for all leaves. It gets them in order, up to the first for which it does not.
+    #[inline]
+    pub fn all_leaves(&self, mut accepts: impl FnMut(VersionRef<'_>) -> bool) -> Result<bool, PackError> {
         let mut cursor = self.header.cursor(0)?;
         while let Some((Leaf { dot, kind, time, expires_at, life, whole, value, .. }, _)) = cursor.next()? {
-            visit(VersionRef { dot, path: &cursor.path, kind, value: &self.header.body[value], time, expires_at, life, whole });
+            let value = &self.header.body[value];
+            if !accepts(VersionRef { dot, path: &cursor.path, kind, value, time, expires_at, life, whole }) {
+                return Ok(false);
+            }
         }
-        Ok(())
+        Ok(true)
     }
 
     /// The versions of a block, which must exist, from the path `from` on, up to the first that is not wanted.

@@ -135,7 +135,7 @@ fn put_path(index: usize, previous: &[u8], path: &[u8], out: &mut Vec<u8>) {
 
 /// The length of the common prefix of two paths.
 #[inline]
-pub(super) fn shared_bytes(previous: &[u8], path: &[u8]) -> usize {
+pub(in crate::vclock) fn shared_bytes(previous: &[u8], path: &[u8]) -> usize {
     previous.iter().zip(path).take_while(|(a, b)| a == b).count()
 }
 

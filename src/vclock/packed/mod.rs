@@ -44,7 +44,7 @@ mod tests;
 
 pub(super) use decode::{Blocks, Run};
 pub(crate) use decode::{Unpacker, live_bytes};
-pub(super) use encode::Encoder;
+pub(super) use encode::{Encoder, shared_bytes};
 pub(crate) use plain::split_context;
 pub use plain::{PlainHeader, plain, plain_with_context};
 
@@ -238,7 +238,7 @@ pub(crate) fn packed_bytes_min(entry: &Entry) -> usize {
     let mut previous: &[u8] = &[];
     let mut bytes = 0;
     for VersionRef { path, value, .. } in entry.live().iter().map(VersionRef::from) {
-        bytes += decode::LEAF_BYTES_MIN + path.len() - encode::shared_bytes(previous, path) + value.len();
+        bytes += decode::LEAF_BYTES_MIN + path.len() - shared_bytes(previous, path) + value.len();
         previous = path;
     }
     bytes

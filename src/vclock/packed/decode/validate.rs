@@ -1,13 +1,12 @@
 //! Decodes all leaves of an entry, at once or in steps, and rejects any encoding that is not canonical.
 
-use super::{Collector, Cursor, Header, LEAF_BYTES_MIN, PATHS_BYTES_MAX, Short, header};
+use super::{Collector, Cursor, Header, LEAF_BYTES_MIN, LeafPath, PATHS_BYTES_MAX, Short, header};
 use crate::vclock::packed::encode::put_prefix;
 use crate::vclock::packed::{BLOCK_LEAVES, PackError};
 use crate::vclock::packed::{Columns, Previous};
 use crate::vclock::version::{Version, Versions};
 use crate::vclock::{Dot, DotSet, Entry};
 use bytes::Bytes;
-use std::borrow::Cow;
 use std::cmp::Ordering;
 
 /// Decodes the whole entry, accepting only the canonical encoding.
@@ -56,7 +55,7 @@ impl Validator {
     fn decode(&mut self, packed: &Bytes, header: &Header<'_>, count: usize) -> Result<Versions, PackError> {
         let index = self.dots.len();
         let (path, mut previous) = std::mem::take(&mut self.last);
-        let path = if path.is_empty() { Cow::Borrowed(&[][..]) } else { Cow::Owned(path) };
+        let path = LeafPath::copy_of(&path);
         let end = header.count.min(index + count);
         let mut cursor = Cursor { header, rest: &header.body[self.offset..], index, path, previous: self.previous };
         let mut collector = Collector::new(packed, header, end - index);
@@ -90,7 +89,7 @@ impl Validator {
         if end == header.count {
             self.check_whole(header)?;
         } else {
-            self.last = (cursor.path.into_owned(), previous);
+            self.last = (cursor.path.to_vec(), previous);
         }
         Ok(collector.into_versions())
     }
