@@ -226,7 +226,7 @@ impl ValueFields {
             (Some(_), ..) if self.content_type.is_some() => {
                 Err(bad_body("content_type applies only to text and base64; json is always application/json"))
             }
-            (Some(json), None, None) => Ok(Body::Json(Bytes::from(json.get().to_string()))),
+            (Some(json), None, None) => Ok(Body::Json(Box::<str>::from(json).into_boxed_bytes().into())),
             (None, Some(text), None) => typed(text.into()),
             (None, None, Some(base64)) => typed(decode_base64(&base64)?.into()),
             _ => Err(bad_body("an entry must have exactly one of json, text and base64")),

@@ -6,23 +6,24 @@
 use super::DocumentError;
 use crate::limits::{DOCUMENT_BYTES_MAX, DOCUMENT_DEPTH_MAX};
 use bytes::Bytes;
+use std::borrow::Cow;
 use std::ops::Range;
 
 /// A JSON value. Ranges index into `Parsed::texts`.
 #[derive(Debug)]
-pub(super) enum Json {
+pub(super) enum Json<'a> {
     /// A string, number, `true`, `false` or `null`.
     Scalar(Range<usize>),
     /// An entire array.
     Array(Range<usize>),
     /// Members sorted by name, without duplicates.
-    Object(Vec<(String, Json)>),
+    Object(Vec<(Cow<'a, str>, Json<'a>)>),
 }
 
 /// A parsed JSON text.
 #[derive(Debug)]
-pub(super) struct Parsed {
-    pub(super) root: Json,
+pub(super) struct Parsed<'a> {
+    pub(super) root: Json<'a>,
     /// The text of all scalars and arrays, without whitespace.
     pub(super) texts: Bytes,
 }
@@ -33,7 +34,7 @@ pub fn strip_bom(text: &[u8]) -> &[u8] {
 }
 
 /// Parses a JSON text to be stored at a path of the given depth.
-pub(super) fn parse(text: &[u8], depth: usize) -> Result<Parsed, DocumentError> {
+pub(super) fn parse(text: &[u8], depth: usize) -> Result<Parsed<'_>, DocumentError> {
     parse_with(text, depth, |parser| parser.value()).map(|(root, texts)| Parsed { root, texts })
 }
 
@@ -43,10 +44,10 @@ pub(crate) fn normalize(text: &[u8]) -> Result<Bytes, DocumentError> {
 }
 
 /// Parses a whole text with `root`. Returns its result and the parser's output buffer.
-fn parse_with<T>(
-    text: &[u8],
+fn parse_with<'a, T>(
+    text: &'a [u8],
     depth: usize,
-    root: impl FnOnce(&mut Parser) -> Result<T, DocumentError>,
+    root: impl FnOnce(&mut Parser<'a>) -> Result<T, DocumentError>,
 ) -> Result<(T, Bytes), DocumentError> {
     let text = strip_bom(text);
     if text.len() > DOCUMENT_BYTES_MAX {
@@ -75,9 +76,9 @@ struct Parser<'a> {
     depth: usize,
 }
 
-impl Parser<'_> {
+impl<'a> Parser<'a> {
     /// Parses the next value. The document depth limit bounds the recursion.
-    fn value(&mut self) -> Result<Json, DocumentError> {
+    fn value(&mut self) -> Result<Json<'a>, DocumentError> {
         let start = self.texts.len();
         match self.peek() {
             Some(b'{') => {
@@ -154,7 +155,10 @@ impl Parser<'_> {
     }
 
     /// Parses an object. `member` is called with each name and must consume the value.
-    fn members(&mut self, mut member: impl FnMut(&mut Self, String) -> Result<(), DocumentError>) -> Result<(), DocumentError> {
+    fn members(
+        &mut self,
+        mut member: impl FnMut(&mut Self, Cow<'a, str>) -> Result<(), DocumentError>,
+    ) -> Result<(), DocumentError> {
         self.open()?;
 
         if self.peek() != Some(b'}') {
@@ -203,7 +207,7 @@ impl Parser<'_> {
             None => Err(self.syntax_error("unexpected end of input")),
             Some(b'"') => {
                 let token = self.string_token()?;
-                if self.text[token.clone()].contains(&b'\\') {
+                if memchr::memchr(b'\\', &self.text[token.clone()]).is_some() {
                     let string = self.decode_string(token)?;
                     write_string(&string, &mut self.texts);
                 } else {
@@ -277,13 +281,13 @@ impl Parser<'_> {
         Ok(start..self.offset)
     }
 
-    fn decode_string(&mut self, token: Range<usize>) -> Result<String, DocumentError> {
+    fn decode_string(&mut self, token: Range<usize>) -> Result<Cow<'a, str>, DocumentError> {
         let inner = &self.text[token.start + 1..token.end - 1];
         if !inner.contains(&b'\\') {
-            return Ok(String::from_utf8_lossy(inner).into_owned());
+            return Ok(String::from_utf8_lossy(inner));
         }
 
-        serde_json::from_slice(&self.text[token.clone()]).map_err(|error| {
+        serde_json::from_slice(&self.text[token.clone()]).map(Cow::Owned).map_err(|error| {
             // A string has no line breaks, so serde_json's column is a byte offset into it.
             self.offset = (token.start + error.column()).saturating_sub(1).clamp(token.start, token.end);
             self.syntax_error("invalid escape in a string")
@@ -322,7 +326,7 @@ impl Parser<'_> {
 }
 
 /// Sorts members by name; the last duplicate wins.
-fn sort_and_dedup<T>(mut members: Vec<(String, T)>) -> Vec<(String, T)> {
+fn sort_and_dedup<T>(mut members: Vec<(Cow<'_, str>, T)>) -> Vec<(Cow<'_, str>, T)> {
     members.sort_by(|a, b| a.0.cmp(&b.0));
     // The sort is stable and `dedup_by` keeps the first of each run, so reverse around it.
     members.reverse();

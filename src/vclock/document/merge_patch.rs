@@ -141,7 +141,7 @@ struct Steps {
 }
 
 impl Steps {
-    fn add(&mut self, json: &Json, texts: &[u8]) -> Result<(), DocumentError> {
+    fn add(&mut self, json: &Json<'_>, texts: &[u8]) -> Result<(), DocumentError> {
         let step = match json {
             Json::Object(_) => Step::Object,
             Json::Scalar(value) if &texts[value.clone()] == b"null" => Step::Remove,

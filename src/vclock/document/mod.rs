@@ -150,13 +150,15 @@ impl LeafBuilder {
         LeafBuilder { path: at.as_bytes().to_vec(), paths: Vec::new(), leaves: Vec::new() }
     }
 
-    fn add(&mut self, json: &Json) -> Result<(), DocumentError> {
+    fn add(&mut self, json: &Json<'_>) -> Result<(), DocumentError> {
         match json {
             Json::Scalar(text) => self.add_leaf(Kind::Scalar, text.clone()),
             Json::Array(text) => self.add_leaf(Kind::Array, text.clone()),
             Json::Object(members) if members.is_empty() => self.add_leaf(Kind::EmptyMap, 0..0),
             // The parser's depth limit bounds this recursion.
             Json::Object(members) => {
+                self.leaves.reserve(members.len());
+                self.paths.reserve(members.iter().map(|(name, _)| name.len() + 1).sum());
                 for (name, member) in members {
                     let parent_len = self.enter(name)?;
                     self.add(member)?;
@@ -201,7 +203,7 @@ impl LeafBuilder {
         Ok(start..self.paths.len())
     }
 
-    fn into_leaves(self, parsed: &Parsed) -> Vec<Leaf> {
+    fn into_leaves(self, parsed: &Parsed<'_>) -> Vec<Leaf> {
         let paths = Bytes::from(self.paths);
         let leaf = |PendingLeaf { path, kind, value }| Leaf {
             path: Path::from_checked(paths.slice(path)),
