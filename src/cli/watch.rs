@@ -103,6 +103,10 @@ pub async fn run(args: Args, global: &GlobalArgs) -> Result<(), Exit> {
         };
         progress = match (&reply, progress) {
             (ChangesReply::Gone | ChangesReply::PartialReset { .. }, _) => Progress::Starting,
+            // A feed that starts without a cursor has no earlier `as_of`.
+            (ChangesReply::Page(_), Progress::Starting) if follower.request.cursor.is_empty() => {
+                Progress::CatchingUp { target_ms: 0 }
+            }
             (ChangesReply::Page(page), Progress::Starting) => Progress::CatchingUp { target_ms: page.time_ms },
             (ChangesReply::Page(_), progress) => progress,
         };
