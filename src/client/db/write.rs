@@ -5,7 +5,7 @@ use super::{BoxFuture, CausalContext, Committed, Db, Error, GetBuilder, Siblings
 use crate::limits::VALUE_BYTES_MAX;
 use crate::message::{Body, Condition, ETag, Expiry, Failure, FailureKind, Quorum};
 use crate::ops::siblings::to_bytes;
-use crate::ops::{Append, Change, Guard, Verdict, Write, WriteOptions, Written, invalid};
+use crate::ops::{Append, Change, Guard, Scope, Verdict, Write, WriteOptions, Written, invalid};
 use bytes::Bytes;
 use serde::de::DeserializeOwned;
 use std::time::Duration;
@@ -148,9 +148,15 @@ impl WriteBuilder {
     }
 
     async fn send(self) -> Result<Written, Error> {
-        let WriteBuilder { db, key, payload, options } = self;
+        let WriteBuilder { db, key, payload, mut options } = self;
         let payload = payload?;
         check(&payload, &options)?;
+        if let Payload::Append(path, _) = &payload
+            && options.guard.is_empty()
+        {
+            // Nobody asks for the tag of the whole key, which would take a read of all its fields.
+            options.guard.scope = Scope::Path(path.clone());
+        }
         Ok(match payload {
             Payload::Change(change) => Write { key, change, options }.send(&db.client).await?,
             Payload::Append(path, elements) => Box::pin(Append { key, path, elements, options }.send(&db.client)).await?,
