@@ -9,9 +9,11 @@ use std::sync::Barrier;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
-const USAGE: &str = "usage: query_load http|op_msg ADDRESS[,ADDRESS...] FILE tickets=N|count=N|created CLIENTS SECONDS FIRST";
+const USAGE: &str = "usage: query_load http|op_msg ADDRESS[,ADDRESS...] FILE tickets=N|count=N|written=N CLIENTS SECONDS FIRST";
 /// Occurs once in each ticket. Counting it is the same work in JSON and in BSON, which parsing is not.
 const TICKET_MARK: &[u8] = b"@example.org";
+/// Occurs once for each document that a batch has put.
+const PUT_MARK: &[u8] = b"\"status\":201";
 /// Replaced by the number of the request, so that each put has a new key.
 const PLACEHOLDER: &[u8] = b"############";
 /// Long enough to catch only hangs.
@@ -31,7 +33,7 @@ enum Protocol {
 enum Expected {
     Tickets(usize),
     Count(usize),
-    Created,
+    Written(usize),
 }
 
 struct Load {
@@ -80,8 +82,9 @@ impl Client<'_> {
     fn exchange(&mut self) -> Result<Exchange> {
         let number = self.load.next_number.fetch_add(1, Ordering::Relaxed);
         self.request.clone_from(&self.load.requests[number % self.load.requests.len()]);
-        if let Some(rest) = after(&self.request, PLACEHOLDER) {
-            let end = self.request.len() - rest.len();
+        let mut end = 0;
+        while let Some(rest) = after(&self.request[end..], PLACEHOLDER) {
+            end = self.request.len() - rest.len();
             let width = PLACEHOLDER.len();
             write!(&mut self.request[end - width..end], "{number:0width$}")?;
         }
@@ -98,12 +101,12 @@ impl Client<'_> {
         Ok(Exchange { sent_at, done_at: Instant::now() })
     }
 
-    /// Reads a response into `body`, and returns whether its status is the expected one.
+    /// Reads a response into `body`, and returns whether its status is one of success.
     fn read_http(&mut self) -> Result<bool> {
-        let status = if let Expected::Created = self.load.expected { "HTTP/1.1 201 " } else { "HTTP/1.1 200 " };
-        let is_success = self.read_line()?.starts_with(status);
+        let status = self.read_line()?;
+        let is_success = status.starts_with("HTTP/1.1 2");
 
-        let mut length = None;
+        let mut length = status.starts_with("HTTP/1.1 204 ").then_some(0);
         while let Some((name, value)) = self.read_line()?.split_once(':') {
             if name.eq_ignore_ascii_case("content-length") {
                 length = Some(value.trim().parse()?);
@@ -136,17 +139,18 @@ impl Client<'_> {
 
     fn has_expected_body(&self) -> bool {
         match self.load.expected {
-            Expected::Tickets(tickets) => tickets_in(&self.body) == tickets,
+            Expected::Tickets(tickets) => marks_in(&self.body, TICKET_MARK) == tickets,
             Expected::Count(count) => self.count() == Some(count),
-            Expected::Created => true,
+            Expected::Written(count) => self.written() == Some(count),
         }
     }
 
     fn mismatch(&self, is_success: bool) -> String {
         let expected = self.load.expected;
         let actual = match expected {
-            Expected::Tickets(_) if is_success => format!("{} tickets", tickets_in(&self.body)),
+            Expected::Tickets(_) if is_success => format!("{} tickets", marks_in(&self.body, TICKET_MARK)),
             Expected::Count(_) if is_success => format!("the count {:?}", self.count()),
+            Expected::Written(_) if is_success => format!("{:?} writes", self.written()),
             _ => "another status".to_owned(),
         };
         format!("expected {expected:?}, but got {actual}\nrequest: {}\nresponse: {}", excerpt(&self.request), excerpt(&self.body))
@@ -156,6 +160,14 @@ impl Client<'_> {
         match self.load.protocol {
             Protocol::Http => str::from_utf8(after(&self.body, b"\"count\":")?).ok()?.split([',', '}']).next()?.parse().ok(),
             Protocol::OpMsg => length_at(self.reply_field("n")?),
+        }
+    }
+
+    fn written(&self) -> Option<usize> {
+        match self.load.protocol {
+            Protocol::Http if self.body.is_empty() => Some(1),
+            Protocol::Http => Some(marks_in(&self.body, PUT_MARK)),
+            Protocol::OpMsg => self.count(),
         }
     }
 
@@ -195,8 +207,8 @@ fn after<'a>(mut bytes: &'a [u8], pattern: &[u8]) -> Option<&'a [u8]> {
     None
 }
 
-fn tickets_in(body: &[u8]) -> usize {
-    std::iter::successors(after(body, TICKET_MARK), |rest| after(rest, TICKET_MARK)).count()
+fn marks_in(body: &[u8], mark: &[u8]) -> usize {
+    std::iter::successors(after(body, mark), |rest| after(rest, mark)).count()
 }
 
 fn length_at(bytes: &[u8]) -> Option<usize> {
@@ -244,7 +256,7 @@ fn run() -> Result<String> {
         expected: match expected.split_once('=') {
             Some(("tickets", tickets)) => Expected::Tickets(tickets.parse()?),
             Some(("count", count)) => Expected::Count(count.parse()?),
-            None if expected == "created" => Expected::Created,
+            Some(("written", count)) => Expected::Written(count.parse()?),
             _ => return Err(USAGE.into()),
         },
         requests: read_requests(path)?,

@@ -5,16 +5,20 @@ henge builds its own at the first query. One generator drives both, and checks e
 peers, and all go to MongoDB's primary. Data goes under TMPDIR, which should be a disk. Exits with 1 if a target is missed.
 
 The rows are:
-  matches  the ten tickets of a customer, under a prefix without a hash tag
-  newest   a tenant's newest 20 open tickets, under a prefix with a hash tag
-  count    the number of an assignee's tickets, which is 1,000
-  page     ten tickets in the order of their keys, without a condition
-  hundred  a hundred tickets likewise
-  get      one ticket
-  create   a new ticket, if its key is absent
-  update   a patch with a condition on a field, which returns the ticket
-  keyed    the same with an Idempotency-Key
-  puts     henge's puts of new documents under two indexes, beside its puts under none
+  matches    the ten tickets of a customer, under a prefix without a hash tag
+  newest     a tenant's newest 20 open tickets, under a prefix with a hash tag
+  count      the number of an assignee's tickets, which is 1,000
+  page       ten tickets in the order of their keys, without a condition
+  hundred    a hundred tickets likewise
+  get        one ticket
+  insert     a new ticket
+  create     the same, if its key is absent
+  patch      one field of a ticket
+  increment  a counter in a ticket
+  update     a patch with a condition on a field, which returns the ticket
+  keyed      the same with an Idempotency-Key
+  load       requests with 500 new tickets each, from four clients
+  puts       henge's puts of new documents under two indexes, beside its puts under none
 """
 
 import argparse
@@ -50,6 +54,7 @@ from peers import (
 from replica_set import message, replica_set, run
 from tickets import (
     ASSIGNEE_TICKETS,
+    BATCH_TICKETS,
     COLLECTION,
     CUSTOMER_TICKETS,
     DEADLINE_MS,
@@ -72,6 +77,7 @@ INSTALL_MONGODB = "micromamba create -y -p target/mongodb -c conda-forge mongodb
 TARGETS = {48: 1.0, 1: 0.4}
 LINEARIZABLE_TARGET = 3.0
 PUTS_TARGET = 0.8
+WRITE_TARGETS = {48: 3.0, 1: 3.0}
 NEWEST_INDEX = {"tenant": 1, "status": 1, "created": -1}
 PUT_KEY = f"reply:{PLACEHOLDER}"
 
@@ -87,6 +93,8 @@ class Workload:
     # The least ratio to MongoDB's rate, by the number of clients.
     targets: dict[int, float] = field(default_factory=dict)
     has_linearizable_side: bool = False
+    # If given, these replace the numbers of --clients.
+    clients: Sequence[int] = ()
 
 
 WORKLOADS = {
@@ -96,9 +104,13 @@ WORKLOADS = {
     "page": Workload("A plain page of ten", Helpdesk.pages, f"tickets={PAGE_TICKETS}", {}),
     "hundred": Workload("A plain page of 100", Helpdesk.long_pages, f"tickets={LONG_PAGE_TICKETS}", {}, {48: 1, 1: 0.5}),
     "get": Workload("Get", Helpdesk.gets, "tickets=1", {}, {48: 3, 1: 0.5}),
-    "create": Workload("Create if absent", Helpdesk.creations, "created", {}, {48: 4, 1: 2}),
+    "insert": Workload("Insert", Helpdesk.insertions, "written=1", {}, WRITE_TARGETS),
+    "create": Workload("Create if absent", Helpdesk.creations, "written=1", {}, {48: 4, 1: 2}),
+    "patch": Workload("Patch", Helpdesk.patches, "written=1", {}, WRITE_TARGETS),
+    "increment": Workload("Increment", Helpdesk.increments, "written=1", {}, WRITE_TARGETS),
     "update": Workload("Test, patch and return", Helpdesk.updates, "tickets=1", {}),
     "keyed": Workload("The same with a key", Helpdesk.keyed_updates, "tickets=1", {}),
+    "load": Workload(f"Batches of {BATCH_TICKETS}", Helpdesk.batches, f"written={BATCH_TICKETS}", {}, {4: 4}, clients=[4]),
 }
 ROWS = [*WORKLOADS, "puts"]
 # The workloads whose indexes cover all keys that begin with ALL_TENANTS.
@@ -280,7 +292,7 @@ class Comparison:
             requests = (message(query.command | LINEARIZABLE) for query in queries)
             sides.append(self.side("MongoDB, linearizable", "op_msg", requests, workload.expected))
 
-        for clients in self.options.clients:
+        for clients in workload.clients or self.options.clients:
             self.compare(workload.title, clients, sides, [workload.targets.get(clients), LINEARIZABLE_TARGET])
 
     def puts(self, name: str, tag: str) -> Side:
@@ -288,7 +300,7 @@ class Comparison:
         for number in self.helpdesk.sample():
             url = "/doc/" + quote(f"{{{tag}{number % self.helpdesk.tenants}}}") + PUT_KEY
             requests.append(http_request("PUT", url, compact_json(self.helpdesk.ticket(number))))
-        return self.side(name, "http", requests, "created")
+        return self.side(name, "http", requests, "written=1")
 
     def measure_puts(self) -> None:
         # `{tenant7}reply:1` is under the two indexes of all tenants, but not under those of `{tenant7}ticket:`.

@@ -18,6 +18,7 @@ ASSIGNEE_TICKETS = 1_000
 NEWEST_TICKETS = 20
 PAGE_TICKETS = 10
 LONG_PAGE_TICKETS = 100
+BATCH_TICKETS = 500
 # The number of tickets that the requests for one ticket choose from.
 SAMPLED_TICKETS = 10_000
 # load.rs puts the number of each request in the place of this.
@@ -51,6 +52,10 @@ def compact_json(document: dict[str, Any]) -> str:
 
 def keys_url(prefix: str, *parameters: str) -> str:
     return "/keys?" + "&".join(quote(part, safe="=") for part in (f"prefix={prefix}", *parameters, f"deadline={DEADLINE_MS}"))
+
+
+def update_one(key: str, change: dict[str, Any]) -> dict[str, Any]:
+    return {"update": COLLECTION, "updates": [{"q": {"_id": key}, "u": change}], "writeConcern": TWO_DISKS}
 
 
 class Helpdesk:
@@ -122,11 +127,32 @@ class Helpdesk:
         for key in map(self.key, self.sample()):
             yield Query(f"/doc/{quote(key)}", {"find": COLLECTION, "filter": {"_id": key}, "limit": 1, "singleBatch": True})
 
+    def insertions(self, collection: str = "inserted") -> Iterator[Query]:
+        for ticket in map(self.ticket, self.sample()):
+            command = {"insert": collection, "documents": [{**ticket, "_id": PLACEHOLDER}], "writeConcern": TWO_DISKS}
+            yield Query(f"/doc/{collection}:{PLACEHOLDER}", command, "PUT", compact_json(ticket))
+
     def creations(self) -> Iterator[Query]:
-        for number in self.sample():
-            ticket = self.ticket(number)
-            command = {"insert": "created", "documents": [{**ticket, "_id": PLACEHOLDER}], "writeConcern": TWO_DISKS}
-            yield Query(f"/doc/created:{PLACEHOLDER}", command, "PUT", compact_json(ticket), "If-None-Match: *")
+        """MongoDB's insert always requires that the key is absent."""
+        return (replace(query, header="If-None-Match: *") for query in self.insertions("created"))
+
+    def batches(self) -> Iterator[Query]:
+        numbers = self.sample()
+        for first in range(0, len(numbers), BATCH_TICKETS):
+            batch = numbers[first : first + BATCH_TICKETS]
+            tickets = [{**self.ticket(number), "_id": f"loaded:{PLACEHOLDER}:{number}"} for number in batch]
+            command = {"insert": "loaded", "documents": tickets, "ordered": False, "writeConcern": TWO_DISKS}
+            entries = [{"key": ticket["_id"], "json": ticket} for ticket in tickets]
+            yield Query("/batch/put", command, "POST", compact_json({"entries": entries}))
+
+    def patches(self) -> Iterator[Query]:
+        for key in map(self.key, self.sample()):
+            change = {"seen": PLACEHOLDER}
+            yield Query(f"/doc/{quote(key)}", update_one(key, {"$set": change}), "PATCH", compact_json(change))
+
+    def increments(self) -> Iterator[Query]:
+        for key in map(self.key, self.sample()):
+            yield Query(f"/doc/{quote(key)}/views", update_one(key, {"$inc": {"views": 1}}), "POST", compact_json({"increment": 1}))
 
     def updates(self) -> Iterator[Query]:
         """Each changes a ticket if it meets a condition, and returns it."""
