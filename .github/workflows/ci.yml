@@ -9,6 +9,10 @@ permissions:
   contents: read
 jobs:
   all:
+    strategy:
+      fail-fast: false
+      matrix:
+        run: [.ci/run, .ci/run rebuilds]
     runs-on: ubuntu-24.04
     timeout-minutes: 90
     steps:
@@ -22,7 +26,7 @@ jobs:
           node-version: 26
       # Some tests mount file systems in a user namespace, which Ubuntu restricts by default.
       - run: sudo sysctl kernel.apparmor_restrict_unprivileged_userns=0
-      - run: .ci/run
+      - run: ${{ matrix.run }}
 
   # The build that the README gives, on the platforms where the tests do not run.
   build:

@@ -12,8 +12,10 @@ jobs:
     steps:
       - uses: actions/checkout@v7
         with:
+          # The upgrade test builds the last release.
+          fetch-depth: 0
           persist-credentials: false
-      - run: rustup toolchain install 1.100.1 --profile minimal && rustup default 1.100.1
+      - run: rustup toolchain install 1.100.1 --profile minimal --component clippy && rustup default 1.100.1
       - uses: actions/setup-node@v6
         with:
           node-version: 26
