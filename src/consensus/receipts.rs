@@ -187,7 +187,7 @@ pub(crate) fn has_written(reply: &TransactionResult) -> bool {
 }
 
 /// A reply above `bytes_max` is abridged if it has written, and is otherwise lost.
-pub(crate) fn encode_reply(reply: &TransactionResult, bytes_max: usize) -> Option<Bytes> {
+fn encode_reply(reply: &TransactionResult, bytes_max: usize) -> Option<Bytes> {
     encode_whole(reply, bytes_max).or_else(|| reply.as_ref().ok().filter(|_| has_written(reply)).map(encode_abridged))
 }
 
@@ -197,7 +197,8 @@ pub(crate) fn decode_reply(encoded: &[u8], has_written: bool) -> TransactionResu
     reply.map_err(Failure::from)
 }
 
-fn encode_whole(reply: &TransactionResult, bytes_max: usize) -> Option<Bytes> {
+/// `None` for a reply above `bytes_max`.
+pub(crate) fn encode_whole(reply: &TransactionResult, bytes_max: usize) -> Option<Bytes> {
     let reply = reply.as_ref().map_err(BareFailure::from);
 
     let mut buffer = ReplyBuffer { bytes: Vec::with_capacity(TYPICAL_RECEIPT_BYTES), bytes_max };

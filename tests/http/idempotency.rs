@@ -40,6 +40,7 @@ async fn every_write_runs_once_and_repeats_its_response_after_a_failover() {
     let endpoints = cluster.endpoints();
     check_all_routes_are_listed(&endpoints[0]).await;
     check_bodies(&endpoints[0]).await;
+    check_oversized_reply(&endpoints[0]).await;
 
     let mut responses = Vec::new();
     for (number, (_, line, body, status)) in WRITES.iter().enumerate() {
@@ -86,6 +87,20 @@ async fn check_bodies(http: &Endpoint) {
     let large = || put("damaged").body(vec![0; 1_100_000]);
     assert_eq!(http.send(large().header("Henge-Checksum", "xxh3=0000000000000000")).await.status, 400);
     http.send(large()).await.assert_status(201, "");
+}
+
+/// No repetition could get that reply, so the first attempt must not write.
+async fn check_oversized_reply(http: &Endpoint) {
+    http.call("PUT /doc/k", &json!({"n": 0, "text": "x".repeat(600_000)}).to_string(), 201).await;
+    let increment = json!({"key": "k", "path": "n", "increment": 1});
+    let read = json!({"key": "k", "return": true});
+    for _ in 0..2 {
+        let twice = json!({"operations": [increment, read, read]}).to_string();
+        send(http, "POST /transact", &twice, "oversized").await.assert_status(413, "too-large");
+        let once = json!({"operations": [increment, read]}).to_string();
+        assert_eq!(send(http, "POST /transact", &once, "fitting").await.ok().json()["results"][1]["value"]["n"], 1);
+    }
+    assert_eq!(http.get("/doc/k/n").await.json(), 1);
 }
 
 async fn check_all_routes_are_listed(http: &Endpoint) {

@@ -171,9 +171,13 @@ impl<'a> Evaluator<'a> {
             changes.write_back_deletes(&entries)?;
         }
         let fencing_token = if changes.deltas.is_empty() { 0 } else { self.next_fencing_token() };
+        let reply = Ok(TransactionOutcome { results, failed_condition: None, fencing_token, is_abridged: false });
+        if transaction.reply_record().is_some() {
+            once::check_recordable(&reply, changes.bytes)?;
+        }
 
         self.keep(changes, &mut entries);
-        Ok(TransactionOutcome { results, failed_condition: None, fencing_token, is_abridged: false })
+        reply
     }
 
     /// Adds the changes of a successful transaction to the round. `entries` are its keys afterwards.

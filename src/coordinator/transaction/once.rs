@@ -5,14 +5,14 @@
 
 use super::Evaluator;
 use crate::broken::mutant;
-use crate::consensus::receipts::{decode_reply, encode_reply, has_written};
+use crate::consensus::receipts::{decode_reply, encode_whole, has_written};
 use crate::evaluate::Current;
 use crate::limits::{ROUND_BYTES_MAX, VALUE_BYTES_MAX};
-use crate::message::{Detail, Failure, KeyStep, StepWrite, TransactionOutcome, TransactionRequest, TransactionResult};
+use crate::message::{Detail, Failure, FailureKind, KeyStep, StepWrite, TransactionOutcome, TransactionRequest, TransactionResult};
 use crate::vclock::{Entry, Path};
 use bytes::Bytes;
 
-/// The part of a round that is set aside for a record (bytes). An abridged reply takes less than half of it.
+/// The part of a round that is set aside for a record (bytes). A reply without values takes less than half of it.
 const RESERVED_BYTES: usize = 64 << 10;
 
 impl Evaluator<'_> {
@@ -35,6 +35,7 @@ impl Evaluator<'_> {
 
         self.changes.reserve(RESERVED_BYTES)?;
         let reply = self.run_steps(transaction, transaction.own_steps());
+        let bytes_max = record_bytes_max(self.changes.bytes);
         self.changes.bytes -= RESERVED_BYTES;
 
         // Even a false condition is recorded, or a delayed copy of the request could find it true after the client has gone on.
@@ -44,13 +45,29 @@ impl Evaluator<'_> {
                 return reply;
             }
         );
-        let bytes_max = VALUE_BYTES_MAX.min(ROUND_BYTES_MAX - self.changes.bytes - RESERVED_BYTES / 2);
-        let encoded = encode_reply(&reply, bytes_max).or_else(|| encode_reply(&Ok(without_values(&reply)?), bytes_max));
+        let encoded = encode_whole(&reply, bytes_max).or_else(|| encode_whole(&Ok(without_values(&reply)?), bytes_max));
         let step = KeyStep::writing(record.clone()).then(StepWrite::Record(encoded.unwrap_or_default()));
         let recording = TransactionRequest::new([step]).with_detail(Detail::Values);
         self.run_steps(&recording, &recording.steps).map_err(|_| Failure::reply_lost(has_written(&reply)))?;
         reply
     }
+}
+
+/// Refuses a transaction whose repetitions could not get its reply. `round_bytes` is the size of the round with it and the reserve.
+pub(super) fn check_recordable(reply: &TransactionResult, round_bytes: usize) -> Result<(), Failure> {
+    let bytes_max = record_bytes_max(round_bytes);
+    if encode_whole(reply, bytes_max).is_none() {
+        let message = format!(
+            "the reply would exceed the {bytes_max} bytes that an idempotency key can keep; nothing was written. Return fewer \
+             values, or write less at once"
+        );
+        return Err(Failure::new(FailureKind::TooLarge, message));
+    }
+    Ok(())
+}
+
+fn record_bytes_max(round_bytes: usize) -> usize {
+    VALUE_BYTES_MAX.min(ROUND_BYTES_MAX - round_bytes + RESERVED_BYTES / 2)
 }
 
 /// The caller of a transaction with a false condition needs only the tags.
