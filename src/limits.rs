@@ -148,8 +148,9 @@ pub const ROUND_BYTES_MAX: usize = FRAME_BYTES_MAX - (2 << 20);
 pub(crate) const RECEIPT_BYTES_MAX: usize = 4 << 10;
 /// Size of all such replies of a partition.
 pub(crate) const RECEIPTS_BYTES_MAX: usize = 1 << 20;
-/// A request can be repeated with its idempotency key for this long (milliseconds). Its two records take memory until then.
-pub const IDEMPOTENCY_MS: u64 = 10 * 60_000;
+/// The life of an idempotency key's two records (milliseconds). Clients are promised ten minutes, even if the clock that sets the
+/// expiry is behind, and the one that tests it ahead.
+pub const IDEMPOTENCY_MS: u64 = 10 * 60_000 + 2 * CLOCK_AHEAD_MS_MAX;
 /// Length of an idempotency key. Only its digest is stored.
 pub(crate) const IDEMPOTENCY_KEY_BYTES_MAX: usize = 255;
 /// Unanswered writes of a partition, with or without their replies. All must fit a frame beside a round.

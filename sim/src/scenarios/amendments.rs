@@ -100,13 +100,17 @@ pub(super) fn guarded_writes_meet_siblings(seed: u64, print_trace: bool) -> Vec<
     finish(world)
 }
 
-/// A false condition has become true when its request arrives again.
+/// A false condition has become true when its request arrives again. Another request is repeated at the last moment.
 pub(super) fn refused_request_is_repeated(seed: u64, print_trace: bool) -> Vec<Violation> {
     let mut world = start_cluster(seed, 3, print_trace);
     expect_append(&mut world, 0, 1, true, Ok(None));
     write(&mut world, set("status", r#""open""#), Bytes::new());
     expect_append(&mut world, 1, 1, true, Ok(None));
     expect_append(&mut world, 2, 2, true, Ok(Some(vec![2])));
+
+    // The promised ten minutes, as a clock sees them that is almost too far ahead.
+    wait(&mut world, 659 * SECOND);
+    expect_append(&mut world, 0, 2, true, Ok(Some(vec![2])));
     finish(world)
 }
 

@@ -9,8 +9,8 @@ use super::routes::HandlerResult;
 use super::state::AppState;
 use crate::base::{msgpack, query_string};
 use crate::limits::{HTTP_BODY_DEADLINE_MS, IDEMPOTENCY_KEY_BYTES_MAX, VALUE_BYTES_MAX};
-use crate::message::Failure;
 use crate::message::idempotency::RecordId;
+use crate::message::{Failure, FailureKind};
 use crate::ops::claim::Claim;
 use aws_lc_rs::digest::{Context, SHA256};
 use axum::body::{Body, to_bytes};
@@ -28,6 +28,7 @@ use tokio::time::timeout;
 const IDEMPOTENCY_KEY: HeaderName = HeaderName::from_static("idempotency-key");
 /// The headers that make a request another one.
 const DISTINCTIVE_HEADERS: [HeaderName; 4] = [CONTENT_TYPE, IF_MATCH, IF_NONE_MATCH, super::context::CONTEXT];
+const NEEDS_ROOM: &str = "an Idempotency-Key is stored as a new key; remove keys by requests without one, or raise --memory";
 /// Leaves room in the claim for the response's head.
 const STORED_BODY_BYTES_MAX: usize = VALUE_BYTES_MAX - (64 << 10);
 
@@ -152,7 +153,10 @@ impl Keyed {
 
     /// Returns the first response, if that has been stored.
     async fn claim(&self, state: &AppState) -> Result<Option<StoredResponse>, Problem> {
-        let problem = |failure: Failure| super::transaction::problem(failure).next_if_unknown(super::transaction::REPEAT);
+        let problem = |failure: Failure| match failure.kind {
+            FailureKind::OutOfMemory => Problem::from(failure).next(NEEDS_ROOM),
+            _ => super::transaction::problem(failure).next_if_unknown(super::transaction::REPEAT),
+        };
         let stored = self.to_claim().take(state.backend()).await.map_err(problem)?.ok_or_else(key_reused)?;
         if stored.is_empty() { Ok(None) } else { msgpack::decode(&stored).map(Some).map_err(|_| malformed()) }
     }
