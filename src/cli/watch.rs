@@ -65,9 +65,10 @@ struct EventLine {
 #[derive(Clone, Copy, PartialEq)]
 enum Progress {
     Starting,
-    /// Towards the time of the first page, on the peers' clock. The `as_of` of a saved cursor may be much older.
+    /// Towards the time of the first page, on the peers' clock, since the `as_of` of a saved cursor may be much older. Without such
+    /// a cursor, any `as_of` is later than the start.
     CatchingUp {
-        target_ms: u64,
+        target_ms: Option<u64>,
     },
     CaughtUp,
 }
@@ -103,11 +104,9 @@ pub async fn run(args: Args, global: &GlobalArgs) -> Result<(), Exit> {
         };
         progress = match (&reply, progress) {
             (ChangesReply::Gone | ChangesReply::PartialReset { .. }, _) => Progress::Starting,
-            // A feed that starts without a cursor has no earlier `as_of`.
-            (ChangesReply::Page(_), Progress::Starting) if follower.request.cursor.is_empty() => {
-                Progress::CatchingUp { target_ms: 0 }
+            (ChangesReply::Page(page), Progress::Starting) => {
+                Progress::CatchingUp { target_ms: (!follower.request.cursor.is_empty()).then_some(page.time_ms) }
             }
-            (ChangesReply::Page(page), Progress::Starting) => Progress::CatchingUp { target_ms: page.time_ms },
             (ChangesReply::Page(_), progress) => progress,
         };
 
@@ -118,7 +117,8 @@ pub async fn run(args: Args, global: &GlobalArgs) -> Result<(), Exit> {
 
         let partition_count = client.known_ring().filter(|_| args.partial_resets).map(|ring| ring.owners.len() as u16);
         let mut lines = lines_of(&page, args.lww, partition_count);
-        let has_caught_up = matches!(progress, Progress::CatchingUp { target_ms } if page.as_of_ms >= Some(target_ms));
+        let has_caught_up =
+            page.as_of_ms.is_some() && matches!(progress, Progress::CatchingUp { target_ms } if page.as_of_ms >= target_ms);
         if has_caught_up {
             progress = Progress::CaughtUp;
             lines += &format!("{}\n", json!({ "as_of": page.as_of_ms }));

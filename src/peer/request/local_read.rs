@@ -18,8 +18,10 @@ pub(super) fn reply_from_local(cx: &mut Cx<'_>, replica: &mut Replica, params: &
     }
 
     let answered = params.r as u8;
+    let is_for_update = matches!(params.to, ReplyTo::Update(_));
+    let is_of_value = matches!(params.mode, ReadMode::Value);
     // Of the updates, mainly increments read a whole value, and a counter is no string.
-    let expects_counter = matches!((params.to, &params.mode), (ReplyTo::Update(_), ReadMode::Value));
+    let expects_counter = is_for_update && is_of_value;
     if params.path.is_root()
         && !expects_counter
         && !params.wants_context
@@ -32,8 +34,8 @@ pub(super) fn reply_from_local(cx: &mut Cx<'_>, replica: &mut Replica, params: &
     }
 
     if params.path.is_root()
-        && !expects_counter
-        && matches!(params.mode, ReadMode::Value)
+        && is_of_value
+        && !is_for_update
         && let Some(document) = replica.read_local_document(cx, params.partition, &params.key, lookup)
     {
         let signing_keys = params.wants_context.then(|| cx.cluster.signing_keys());

@@ -135,7 +135,7 @@ impl Store {
         Some((plain, value, self.read_barrier(partition, location)))
     }
 
-    /// Fast path for a whole read of [the usual document](render_packed), at a time in Unix milliseconds. `None` for any other key
+    /// Fast path for a whole read of a document that [`render_packed`] takes, at a time in Unix milliseconds. `None` for any other key
     /// or an uncached record; fall back to [`Store::read`].
     pub(crate) fn read_document(
         &mut self,

@@ -1,4 +1,7 @@
-//! Renders the usual document straight from its packed entry, in one pass and without building its versions.
+//! Renders a *regular* document straight from its packed entry, in one pass and without building its versions.
+//!
+//! That is an object whose leaves are unexpired JSON, one to a path, of at most one whole value. So it has no siblings, counters,
+//! sets or changes of expiry, and none of the rules of the general renderer apply.
 
 use super::{Rendered, Value, write_name};
 use crate::limits::KEY_STATE_BYTES_MAX;
@@ -8,11 +11,10 @@ use crate::vclock::{Dots, ExpiresAt, Kind, Whole};
 use bytes::Bytes;
 use smallvec::SmallVec;
 
-/// The result of [`render`](super::render) at the root, for an object whose leaves are unexpired JSON, one to a path, of at most
-/// one whole value. `None` for any other entry, such as one with siblings, a counter, a set or a changed expiry.
+/// The result of [`render`](super::render) at the root; `None` unless the entry is a regular document.
 pub(crate) fn render_packed(packed: &Bytes, now_ms: u64) -> Option<Rendered> {
     let blocks = Blocks::new(packed).ok()?;
-    let mut document = Document {
+    let mut writer = ObjectWriter {
         text: Vec::with_capacity(packed.len()),
         last_path: SmallVec::new(),
         dots: Dots::with_capacity(blocks.count()),
@@ -20,20 +22,20 @@ pub(crate) fn render_packed(packed: &Bytes, now_ms: u64) -> Option<Rendered> {
         expires_at: ExpiresAt::NEVER,
     };
 
-    let is_complete = blocks.all_leaves(|leaf| document.add(leaf)).ok()?;
-    if !is_complete || document.dots.is_empty() || document.expires_at.has_passed(now_ms) {
+    let is_regular = blocks.all_leaves(|leaf| writer.add(leaf)).ok()?;
+    if !is_regular || writer.dots.is_empty() || writer.expires_at.has_passed(now_ms) {
         return None;
     }
 
-    document.close_objects(0);
-    document.text.push(b'}');
-    let Document { text, dots, expires_at, .. } = document;
+    writer.close_objects(0);
+    writer.text.push(b'}');
+    let ObjectWriter { text, dots, expires_at, .. } = writer;
     let value = Some(Value::Json(text.into()));
     Some(Rendered { value, conflicts: Vec::new(), hidden: 0, dots, expiry_ms: expires_at.to_stored() })
 }
 
-/// The leaves so far. The objects around the last one are still open.
-struct Document {
+/// The JSON text of the leaves so far. The objects around the last one are still open.
+struct ObjectWriter {
     text: Vec<u8>,
     last_path: SmallVec<u8, 64>,
     dots: Dots,
@@ -42,7 +44,7 @@ struct Document {
     expires_at: ExpiresAt,
 }
 
-impl Document {
+impl ObjectWriter {
     /// Returns false if the leaf needs the general renderer.
     #[inline]
     fn add(&mut self, leaf: VersionRef<'_>) -> bool {
@@ -57,10 +59,12 @@ impl Document {
 
         // Siblings at a path and below it follow each other, and the earlier path is a prefix of the later.
         let shared = shared_bytes(&self.last_path, leaf.path);
-        let is_apart = shared < leaf.path.len() && (shared < self.last_path.len() || self.dots.is_empty());
+        let is_sibling = shared == self.last_path.len() && !self.dots.is_empty();
+        // Such a path is the root, or out of order.
+        let is_prefix = shared == leaf.path.len();
         let may_be_rival = leaf.whole != Whole::NONE && leaf.whole != self.whole;
         // A damaged entry could repeat a long name in every leaf.
-        if !is_apart || may_be_rival || self.text.len() > KEY_STATE_BYTES_MAX {
+        if is_sibling || is_prefix || may_be_rival || self.text.len() > KEY_STATE_BYTES_MAX {
             return false;
         }
 
