@@ -2,8 +2,9 @@
 
 use super::Requests;
 use super::admit::{check_clock, deadline, unconfirmed};
-use super::operation::{ReadParams, ReplyOptions, ReplyTo};
+use super::operation::{ReadParams, ReplyTo};
 use super::read_mode::ReadMode;
+use super::read_reply::ReadReply;
 use crate::broken::{mutant, unless_mutant};
 use crate::coordinator::{Merged, Target, read_reply, snapshot_reply};
 use crate::message::changes::ChangesRequest;
@@ -11,6 +12,7 @@ use crate::message::{Failure, Found, Reply};
 use crate::peer::env::Cx;
 use crate::peer::outgoing::{FeedId, FeedRead, FeedValue};
 use crate::peer::replica::Replica;
+use crate::storage::LookupHint;
 use crate::vclock::{Entry, Path, tagged};
 use bytes::Bytes;
 
@@ -45,18 +47,18 @@ impl Requests {
             wants_context: true,
             precedes_write: false,
         };
-        self.begin_read(cx, replica, params);
+        self.read(cx, replica, params, LookupHint::default());
     }
 }
 
-pub(super) fn finish_feed_read(
-    cx: &mut Cx<'_>,
-    replica: &Replica,
-    feed: FeedId,
-    key: &Bytes,
-    merged: &Merged,
-    options: &ReplyOptions,
-) {
+/// Ends a read that has found a document whose record a majority has. `hash` is that of the record.
+pub(super) fn finish_feed_document(cx: &mut Cx<'_>, feed: FeedId, key: &Bytes, reply: Reply, hash: u64) {
+    // A collection has a second hash only while it changes. The key is then announced again.
+    let value = FeedValue { key: key.clone(), found: found_in(reply), hashes: [hash; 2] };
+    cx.outgoing.feed_reads.push(FeedRead { feed, value: Some(value) });
+}
+
+pub(super) fn finish_feed_read(cx: &mut Cx<'_>, replica: &Replica, feed: FeedId, read: &ReadReply<'_>, merged: &Merged) {
     // Expiry changes no hash, so a live value that a fast clock has hidden would never be delivered.
     let expiries = merged.entry.expiries();
     let hides_values = merged.entry.live().iter().any(|version| expiries.has_expired(version, cx.now.wall_ms));
@@ -64,12 +66,13 @@ pub(super) fn finish_feed_read(
         return cx.outgoing.feed_reads.push(FeedRead { feed, value: None });
     }
 
+    let key = read.key;
     let wall_ms = cx.now.wall_ms;
-    let found = if let ReadMode::Snapshot { bytes_max } = options.mode {
+    let found = if let ReadMode::Snapshot { bytes_max } = *read.mode {
         found_in(snapshot_reply(merged, wall_ms, bytes_max).reporting_clients(cx.stats.has_clients(cx.now)))
     } else {
         let target = Target::Path(&Path::ROOT, Some(cx.cluster.signing_keys()));
-        let found = found_in(read_reply(merged, key, target, wall_ms, options.last_writer_wins));
+        let found = found_in(read_reply(merged, key, target, wall_ms, read.last_writer_wins));
         found.map(|found| with_first_expiry(found, &merged.entry, wall_ms))
     };
     let value = FeedValue { key: key.clone(), found, hashes: replica.store().hashes_of(key, &merged.entry) };

@@ -1,6 +1,7 @@
 //! Reads that the local replica answers alone.
 
 use super::cardinality::reply_with_cardinality;
+use super::feed::finish_feed_document;
 use super::operation::{ReadParams, ReplyTo, send_reply};
 use super::read_mode::ReadMode;
 use super::read_reply::ReadReply;
@@ -39,7 +40,11 @@ pub(super) fn reply_from_local(cx: &mut Cx<'_>, replica: &mut Replica, params: &
         && let Some(document) = replica.read_local_document(cx, params.partition, &params.key, lookup)
     {
         let signing_keys = params.wants_context.then(|| cx.cluster.signing_keys());
-        send_reply(cx, params.to, document_reply(document.rendered, document.context, &params.key, signing_keys, answered), Lsn(0));
+        let reply = document_reply(document.rendered, document.context, &params.key, signing_keys, answered);
+        match params.to {
+            ReplyTo::Feed(feed) => finish_feed_document(cx, feed, &params.key, reply, document.hash),
+            to => send_reply(cx, to, reply, Lsn(0)),
+        }
         return true;
     }
 
@@ -63,6 +68,6 @@ pub(super) fn reply_from_local(cx: &mut Cx<'_>, replica: &mut Replica, params: &
         wants_context: params.wants_context,
         is_partial: selection.is_some(),
     };
-    reply.send(cx, params.to, &merged);
+    reply.send(cx, replica, params.to, &merged);
     true
 }

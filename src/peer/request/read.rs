@@ -1,7 +1,6 @@
 //! Coordination of quorum reads and scans.
 
 use super::Requests;
-use super::feed::finish_feed_read;
 use super::hedge::{probe_slow_owners, read_targets, record_unanswered};
 use super::operation::{ActiveOperation, Machine, ReadParams, ReplyOptions, ReplyTo};
 use super::read_mode::ReadMode;
@@ -194,7 +193,6 @@ impl Requests {
                 let is_visible = everything.any_visible(&merged.entry);
                 self.on_scan_key(cx, scan, read.key(), is_visible);
             }
-            ReplyTo::Feed(feed) => finish_feed_read(cx, replica, feed, read.key(), merged, options),
             ReplyTo::Write(write) => {
                 self.resume_unless_abandoned(cx, replica, cx.cluster.partition_of(read.key()), read.key().clone(), write);
             }
@@ -207,7 +205,7 @@ impl Requests {
                     wants_context: operation.wants_context,
                     is_partial: options.partial.is_some(),
                 };
-                reply.send(cx, to, merged);
+                reply.send(cx, replica, to, merged);
             }
         }
     }

@@ -1,14 +1,17 @@
 //! Turns the merged state of a key into the result that a read asked for.
 
+use super::feed::finish_feed_read;
 use super::operation::{ReplyTo, send_reply};
 use super::read_mode::ReadMode;
 use crate::coordinator::{Merged, Target, read_answer, read_reply, snapshot_reply};
 use crate::message::Lsn;
 use crate::peer::env::Cx;
+use crate::peer::replica::Replica;
 use crate::vclock::Path;
+use bytes::Bytes;
 
 pub(super) struct ReadReply<'a> {
-    pub key: &'a [u8],
+    pub key: &'a Bytes,
     pub path: &'a Path,
     pub mode: &'a ReadMode,
     pub last_writer_wins: bool,
@@ -18,7 +21,11 @@ pub(super) struct ReadReply<'a> {
 }
 
 impl ReadReply<'_> {
-    pub fn send(&self, cx: &mut Cx<'_>, to: ReplyTo, merged: &Merged) {
+    pub fn send(&self, cx: &mut Cx<'_>, replica: &Replica, to: ReplyTo, merged: &Merged) {
+        if let ReplyTo::Feed(feed) = to {
+            return finish_feed_read(cx, replica, feed, self, merged);
+        }
+
         let signing_keys = self.wants_context.then(|| cx.cluster.signing_keys());
         let target = match *self.mode {
             ReadMode::Value | ReadMode::Prior(_) => Target::Path(self.path, signing_keys),
