@@ -283,6 +283,8 @@ impl Peer {
         self.repair.anti_entropy.drive_pulls(cx, &mut self.replica, self.requests.in_flight() + self.transactions.in_flight());
         if self.has_feed_results() || self.feeds.is_due(now) {
             self.with_feeds(now, outbox, Feeds::finish_batch);
+            // No timer would send the reads that the feeds have just begun.
+            self.requests.send_read_round(&mut self.env.cx(now, outbox), &mut self.replica);
             self.flush_messages(now, outbox);
         }
 
