@@ -41,6 +41,7 @@ async fn every_write_runs_once_and_repeats_its_response_after_a_failover() {
     check_all_routes_are_listed(&endpoints[0]).await;
     check_bodies(&endpoints[0]).await;
     check_oversized_reply(&endpoints[0]).await;
+    check_wide_document(&endpoints[0]).await;
 
     let mut responses = Vec::new();
     for (number, (_, line, body, status)) in WRITES.iter().enumerate() {
@@ -101,6 +102,15 @@ async fn check_oversized_reply(http: &Endpoint) {
         assert_eq!(send(http, "POST /transact", &once, "fitting").await.ok().json()["results"][1]["value"]["n"], 1);
     }
     assert_eq!(http.get("/doc/k/n").await.json(), 1);
+}
+
+/// The dots of what it writes and replaces exceed the size of a record.
+async fn check_wide_document(http: &Endpoint) {
+    let wide = serde_json::Value::from_iter((0..30_000).map(|number| (number.to_string(), 0))).to_string();
+    http.call("PUT /doc/k", &wide, 201).await;
+    let first = send(http, "PUT /doc/k", &wide, "wide").await;
+    let again = send(http, "PUT /doc/k", &wide, "wide").await;
+    assert_eq!((first.status, again.status, first.headers), (201, 201, again.headers));
 }
 
 async fn check_all_routes_are_listed(http: &Endpoint) {

@@ -45,7 +45,7 @@ impl Evaluator<'_> {
                 return reply;
             }
         );
-        let encoded = encode_whole(&reply, bytes_max).or_else(|| encode_whole(&Ok(without_values(&reply)?), bytes_max));
+        let encoded = encode_record(&reply, bytes_max).or_else(|| encode_whole(&Ok(without_values(&reply)?), bytes_max));
         let step = KeyStep::writing(record.clone()).then(StepWrite::Record(encoded.unwrap_or_default()));
         let recording = TransactionRequest::new([step]).with_detail(Detail::Values);
         self.run_steps(&recording, &recording.steps).map_err(|_| Failure::reply_lost(has_written(&reply)))?;
@@ -56,14 +56,32 @@ impl Evaluator<'_> {
 /// Refuses a transaction whose repetitions could not get its reply. `round_bytes` is the size of the round with it and the reserve.
 pub(super) fn check_recordable(reply: &TransactionResult, round_bytes: usize) -> Result<(), Failure> {
     let bytes_max = record_bytes_max(round_bytes);
-    if encode_whole(reply, bytes_max).is_none() {
+    if encode_record(reply, bytes_max).is_none() {
         let message = format!(
             "the reply would exceed the {bytes_max} bytes that an idempotency key can keep; nothing was written. Return fewer \
-             values, or write less at once"
+             or smaller values"
         );
         return Err(Failure::new(FailureKind::TooLarge, message));
     }
     Ok(())
+}
+
+/// A wide document has a dot for each field. Those may go, since a response has the tags and contexts that are made of them.
+fn encode_record(reply: &TransactionResult, bytes_max: usize) -> Option<Bytes> {
+    encode_whole(reply, bytes_max).or_else(|| {
+        let mut outcome = reply.as_ref().ok()?.clone();
+        for result in &mut outcome.results {
+            if let Some(found) = &mut result.previous {
+                found.dots.clear();
+            }
+            // The first of each list still shows that there were some.
+            if let Some(receipt) = &mut result.receipt {
+                receipt.dots.truncate(1);
+                receipt.covered.truncate(1);
+            }
+        }
+        encode_whole(&Ok(outcome), bytes_max)
+    })
 }
 
 fn record_bytes_max(round_bytes: usize) -> usize {
