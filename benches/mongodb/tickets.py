@@ -154,14 +154,16 @@ class Helpdesk:
         for key in map(self.key, self.sample()):
             yield Query(f"/doc/{quote(key)}/views", update_one(key, {"$inc": {"views": 1}}), "POST", compact_json({"increment": 1}))
 
-    def updates(self) -> Iterator[Query]:
-        """Each changes a ticket if it meets a condition, and returns it."""
+    def updates(self, name: str = "checked") -> Iterator[Query]:
+        """Each changes a ticket if it meets a condition, and returns it.
+
+        Every workload sets a field of its own, since MongoDB would skip a change that an earlier one has made.
+        """
         for key in map(self.key, self.sample()):
-            update = {"query": {"_id": key, "priority": {"$gte": 0}}, "update": {"$set": {"seen": PLACEHOLDER}}, "new": True}
+            update = {"query": {"_id": key, "priority": {"$gte": 0}}, "update": {"$set": {name: PLACEHOLDER}}, "new": True}
             command = {"findAndModify": COLLECTION, **update, "writeConcern": TWO_DISKS}
-            yield Query(f"/doc/{quote(key)}?if=priority%3E%3D0&return", command, "PATCH", compact_json({"seen": PLACEHOLDER}))
+            yield Query(f"/doc/{quote(key)}?if=priority%3E%3D0&return", command, "PATCH", compact_json({name: PLACEHOLDER}))
 
     def keyed_updates(self) -> Iterator[Query]:
         """MongoDB's side stays as it is, without the session that a retryable write would need."""
-        for query in self.updates():
-            yield replace(query, body=compact_json({"seen": "now"}), header=f"Idempotency-Key: {PLACEHOLDER}")
+        return (replace(query, header=f"Idempotency-Key: {PLACEHOLDER}") for query in self.updates("keyed"))
